@@ -71,7 +71,7 @@ from etcdpy.server.startup.fence import Fence
 from etcdpy.server.startup.restored_log import move_restored_log
 from etcdpy.server.startup.start_error import start_error_text
 from etcdpy.state.auth import AuthError
-from etcdpy.state.cluster.bootstrap import BootstrapError
+from etcdpy.state.cluster.bootstrap import BootstrapError, Cluster
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.cluster.urls import parse_urls
 from etcdpy.storage import wal
@@ -98,7 +98,6 @@ lazy from etcdpy.operations.join.login_check import CHECK_INTERVAL_S, LoginCheck
 lazy from etcdpy.operations.join.lost_vote import forget_vote, wants_vote
 lazy from etcdpy.operations.tracing.tracing import Tracing
 lazy from etcdpy.server.base.proposals import Result
-lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 if not __debug__:
     raise RuntimeError("etcdpy checks its invariants with assertions; do not run it with -O")

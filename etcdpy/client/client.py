@@ -12,7 +12,14 @@ from etcdpy.client.recipes.election import AsyncElection, Election
 from etcdpy.client.recipes.lock import AsyncLock, Lock
 from etcdpy.client.recipes.transaction import ATTEMPTS_MAX, AsyncTransaction, Transaction, conflict
 from etcdpy.client.recipes.waiting_line import LineCalls
-from etcdpy.client.settings import DEFAULT_ENDPOINT, Settings, Tls, check_not_plain, parse_endpoints
+from etcdpy.client.settings import (
+    DEFAULT_ENDPOINT,
+    Settings,
+    SettingsArguments,
+    Tls,
+    check_not_plain,
+    parse_endpoints,
+)
 from etcdpy.client.sync_async import AsyncMixin, PendingResource, SyncMixin, run_sync
 from etcdpy.client.transport.async_transport import AsyncTransport
 from etcdpy.client.transport.caller import Caller
@@ -24,7 +31,6 @@ lazy from etcdpy.client.lease import AsyncLease, Lease
 lazy from etcdpy.client.recipes.leader_task import AsyncLeaderTask, LeaderTask
 lazy from etcdpy.client.recipes.semaphore import AsyncSemaphore, Semaphore
 lazy from etcdpy.client.recipes.work_queue import AsyncWorkQueue, WorkQueue
-lazy from etcdpy.client.settings import SettingsArguments
 lazy from etcdpy.client.transport.member_follower import MemberFollower
 
 LOCK_TTL_S: Final = 15

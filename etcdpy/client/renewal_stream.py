@@ -12,10 +12,9 @@ from typing import Final
 import grpc
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import DeadlineExceeded
+from etcdpy.client.errors import DeadlineExceeded, EtcdError
 from etcdpy.client.transport.persistent_stream import PersistentStream
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.client.errors import EtcdError
 lazy from etcdpy.client.transport import Condition
 lazy from etcdpy.client.transport.caller import Caller, Timeout
 

@@ -40,7 +40,7 @@ from etcdpy.state.cluster.bootstrap import (
     check_duplicates,
     check_local_name,
 )
-from etcdpy.state.cluster.urls import is_ip, valid_urls
+from etcdpy.state.cluster.urls import Url, is_ip, valid_urls
 from etcdpy.storage import wal
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.config.sources import DeferredLog
@@ -49,7 +49,6 @@ lazy from etcdpy.operations.backup.archiver import service
 lazy from etcdpy.operations.join.cluster_api import ClusterApi
 lazy from etcdpy.operations.join.founding import founding_cluster
 lazy from etcdpy.operations.recover.member_log import read_own_record
-lazy from etcdpy.state.cluster.urls import Url
 
 # Parent packages come first, because `find_spec` imports the parents of a module.
 TRACING_PACKAGES = ("opentelemetry", "opentelemetry.sdk", "opentelemetry.exporter")

@@ -19,7 +19,7 @@ from etcdpy.commands.container_volume import OWN
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.paths import is_directory, is_present, list_directory
 from etcdpy.net.tls.settings import BadTls, Setup
-from etcdpy.state.cluster.member import decode_members
+from etcdpy.state.cluster.member import MemberRecord, decode_members
 from etcdpy.state.cluster.urls import valid_urls
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.http1.client import HttpClient
@@ -27,7 +27,6 @@ lazy from etcdpy.net.tls.contexts import ReloadingContext
 lazy from etcdpy.operations import root_user
 lazy from etcdpy.operations.recover.member_log import read_own_record
 lazy from etcdpy.server.startup.bootstrap import Layout, layout
-lazy from etcdpy.state.cluster.member import MemberRecord
 
 VOLUME_PREFIX: Final = "ETCDPY_VOLUME_PREFIX"
 SECURE_PREFIX: Final = "secure-"

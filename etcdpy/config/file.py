@@ -17,12 +17,11 @@ from etcdpy.config import removed_flags
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.hints import key_hint, meant_keys, value_hint
 from etcdpy.config.unmet import EMPTY_ASKS, Request, fitting
-from etcdpy.config.value_types import BOOL, DURATION, BadValue, ConfigError, WrongType, json_type
+from etcdpy.config.value_types import BOOL, DURATION, BadValue, ConfigError, ValueType, WrongType, json_type
 from etcdpy.config.yaml_text import UNDECODABLE, Document, parse_document
 from etcdpy.foundation.paths import read_small_file
 from etcdpy.foundation.text_input import decode_text
 from etcdpy.foundation.yaml_events import SYNTAX_HINT, syntax_hint
-lazy from etcdpy.config.value_types import ValueType
 
 # The Go type of each nested block in etcd, used in error messages.
 BLOCKS = {

@@ -31,11 +31,11 @@ from etcdpy.config.value_types import (
     UINT32,
     UINT64,
     URLS,
+    ValueType,
     choice,
     path,
 )
 from etcdpy.state.cluster.urls import Url
-lazy from etcdpy.config.value_types import ValueType
 
 NAME_DEFAULT = "default"
 DATA_DIR_DEFAULT = Path("${name}.etcd")

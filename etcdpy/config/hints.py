@@ -7,10 +7,9 @@ from typing import Any
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.unmet import ROOT_PASSWORD
-from etcdpy.config.value_types import BOOL, DURATION, MILLISECONDS
+from etcdpy.config.value_types import BOOL, DURATION, MILLISECONDS, ValueType
 from etcdpy.foundation.durations import NANOSECONDS, parse_duration
 from etcdpy.foundation.similar_names import SUGGESTIONS_MAX, closest_name
-lazy from etcdpy.config.value_types import ValueType
 
 # A match can refuse a start, so this is stricter than for the flags of a command.
 SIMILARITY_MIN = 0.8

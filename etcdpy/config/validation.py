@@ -12,10 +12,9 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.systems.features import CAN_LOCK_MEMORY, HAS_UNIX_FEATURES, needs_unix
 from etcdpy.state.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
-from etcdpy.state.cluster.urls import BadUrl, check_bind_urls, check_host_urls
+from etcdpy.state.cluster.urls import BadUrl, Url, check_bind_urls, check_host_urls
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.foundation.installation import EXTRAS, install_command
-lazy from etcdpy.state.cluster.urls import Url
 
 ELECTION_TIMEOUT_MAX_MS = 50_000
 BACKUP_INTERVAL_MIN_S = 0.1

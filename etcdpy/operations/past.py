@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, Protocol
 
 from etcdpy.client.errors import PermissionDenied
-from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 from etcdpy.operations.backup.errors import DamagedError, NotRestorableError
 from etcdpy.operations.backup.lineage import Lineage
 from etcdpy.operations.backup.moments import Moment
@@ -17,7 +17,6 @@ from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.offline.archive_flags import open_archive
 from etcdpy.proto.kv_pb2 import Event, KeyValue
-lazy from etcdpy.operations.backup.catalog import TimelineCatalog
 lazy from etcdpy.operations.backup.change_replay import replay_rest  # requires Unix
 lazy from etcdpy.operations.backup.format import Mark
 lazy from etcdpy.operations.backup.replay import Replay, continue_replay, replayed  # requires Unix

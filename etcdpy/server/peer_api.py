@@ -28,12 +28,11 @@ from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.founding import FoundingReport, Stage
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner
 from etcdpy.state.lease import LeaseNotFound
-from etcdpy.state.mvcc import Compacted, FutureRevision
+from etcdpy.state.mvcc import Compacted, FutureRevision, HashKV
 lazy from etcdpy.server.base.comparison_messages import Question
 lazy from etcdpy.server.base.proposals import Response, Result
 lazy from etcdpy.server.core.origin import Lineage
 lazy from etcdpy.server.runtime import Runtime
-lazy from etcdpy.state.mvcc import HashKV
 
 if TYPE_CHECKING:
     Respond = Callable[[int, bytes], None]

@@ -8,8 +8,7 @@ from itertools import compress
 from typing import Final
 
 from etcdpy.net.dialing import dial_blocking
-from etcdpy.state.cluster.urls import valid_urls
-lazy from etcdpy.state.cluster.urls import Url
+from etcdpy.state.cluster.urls import Url, valid_urls
 
 CONNECT_TIMEOUT_S: Final = 2.0
 

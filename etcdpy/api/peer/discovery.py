@@ -22,13 +22,12 @@ lazy from google.protobuf.message import Message
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.bootstrap import BootstrapError, new_cluster
 from etcdpy.state.cluster.ids import format_id
-from etcdpy.state.cluster.urls import BadUrl, parse_initial_cluster, split_host_port
+from etcdpy.state.cluster.urls import BadUrl, Url, parse_initial_cluster, split_host_port
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.tls.settings import Setup
 lazy from etcdpy.net.tls.setups import LoggingObserver
 lazy from etcdpy.net.tls.tunnel import Tunnel
-lazy from etcdpy.state.cluster.urls import Url
 
 REGISTRY = "/_etcd/registry"
 RETRY_S_MAX = 64.0

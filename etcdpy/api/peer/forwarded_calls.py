@@ -17,10 +17,9 @@ from typing import Any, NamedTuple, Protocol
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base import renewal_batches
 from etcdpy.server.base.errors import CallerCanceled, NoLeader, Timeout
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.base.proposals import Done, Proposer, Result
 from etcdpy.server.process.descriptors import peer_connections_max
 from etcdpy.state.lease import LeaseNotFound
-lazy from etcdpy.server.base.proposals import Done, Proposer
 lazy from etcdpy.server.core.member import Member
 
 RENEW = "/leases"

@@ -19,7 +19,7 @@ from etcdpy.config.removed_flags import DISCOVERY_REPLACEMENT
 from etcdpy.config.unsupported import NotSupported
 from etcdpy.config.validation import check_initial_cluster
 from etcdpy.foundation.addresses import join_host_port
-from etcdpy.net.http1.client import HttpClient
+from etcdpy.net.http1.client import ClientResponse, HttpClient
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.state.cluster.bootstrap import (
     BootstrapError,
@@ -38,7 +38,6 @@ lazy from etcdpy.api.peer.srv_discovery import find_by_srv
 lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.net.http1.client import ClientResponse
 lazy from etcdpy.net.srv_records import DnsResolver, SrvResolver
 lazy from etcdpy.server.startup.advice import was_replaced
 lazy from etcdpy.state.cluster import MemberRecord

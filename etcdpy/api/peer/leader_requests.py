@@ -12,11 +12,10 @@ from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from etcdpy.server.base import renewal_batches
 from etcdpy.server.base.errors import LearnerNotReady
 from etcdpy.server.base.peers import PeerHash
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.base.proposals import Done, Proposer, Result
 from etcdpy.server.requests.membership_changes import member_messages
 from etcdpy.state.cluster.member import decode_members
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner
-lazy from etcdpy.server.base.proposals import Done, Proposer
 lazy from etcdpy.server.peer_api import PeerApi
 
 TIME_TO_LIVE = "/leases/internal"

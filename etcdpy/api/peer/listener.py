@@ -33,7 +33,7 @@ from etcdpy.api.peer.recovery import REPORT_PATH
 from etcdpy.api.peer.remote_member import STREAM_KINDS
 from etcdpy.net.http1.http1_request import Http1Request
 from etcdpy.net.http1.limits import HttpLimits
-from etcdpy.net.http1.messages import BodyError, Response
+from etcdpy.net.http1.messages import Body, BodyError, Handler, Request, Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found
 from etcdpy.net.http1.server import HttpServer
 from etcdpy.proto.version import ETCD_VERSION
@@ -52,7 +52,6 @@ lazy from etcdpy.api.peer.local_member import LocalMember
 lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.api.peer.transport import PeerTransport
 lazy from etcdpy.config.logs.logger import Logger
-lazy from etcdpy.net.http1.messages import Body, Handler, Request
 lazy from etcdpy.server.core.origin import Lineage
 
 # A pipeline message contains at most a few entries of about 1 MiB.

@@ -14,13 +14,12 @@ from etcdpy.api.peer.snapshot_uploads import SnapshotUploads
 from etcdpy.server.agreement.copies import Recipient
 from etcdpy.server.base.damage import REPAIR_CONTEXT
 from etcdpy.server.peer_api import PeerApi
-from etcdpy.server.snapshots import BadSnapshot
+from etcdpy.server.snapshots import BadSnapshot, ReceivedDatabases, SnapshotReader
 lazy from etcdpy.raft.messages import Message
 lazy from etcdpy.server.agreement.copies import Checked
 lazy from etcdpy.server.base.scheduler import Scheduler
 lazy from etcdpy.server.core.origin import Lineage
 lazy from etcdpy.server.runtime import Runtime
-lazy from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader
 
 # Snapshot bytes read per scheduler step. This is small enough to keep a step under its row limit.
 STEP_BYTES = 32 * 1024

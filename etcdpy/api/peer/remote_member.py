@@ -25,7 +25,7 @@ from etcdpy.api.peer.headers import (
     major_minor,
     other_cluster_id,
 )
-from etcdpy.api.peer.metrics import UNKNOWN_PEER
+from etcdpy.api.peer.metrics import UNKNOWN_PEER, TransportMetrics
 from etcdpy.api.peer.probing import Prober
 from etcdpy.api.peer.streams import (
     APP_STREAM,
@@ -38,13 +38,11 @@ from etcdpy.api.peer.streams import (
 from etcdpy.net.tasks import Tasks, cancel_all
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Message, MessageType
-from etcdpy.server.core.origin import UNKNOWN_LINEAGE
+from etcdpy.server.core.origin import UNKNOWN_LINEAGE, Lineage
 lazy from etcdpy.api.peer.local_member import Database, LocalMember
-lazy from etcdpy.api.peer.metrics import TransportMetrics
 lazy from etcdpy.api.peer.recovery import RecoveryGuard
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.net.http1.client import ClientResponse, HttpClient
-lazy from etcdpy.server.core.origin import Lineage
 
 STREAM_KINDS = (MESSAGE_STREAM, APP_STREAM)
 # etcd's names for them in the log.

@@ -6,12 +6,11 @@ are numbered. That is enough, because member ids are derived from URLs. A record
 resolved, or has our address with the wrong scheme. This is an error only if all records are skipped.
 """
 
-from etcdpy.net.srv_records import LookupFailed
+from etcdpy.net.srv_records import LookupFailed, SrvResolver
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.urls import BadUrl, Url, parse_initial_cluster
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.net.srv_records import SrvResolver
 
 SERVICES = (("https", "etcd-server-ssl"), ("http", "etcd-server"))
 

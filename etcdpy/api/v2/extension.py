@@ -8,16 +8,23 @@ from collections.abc import Callable
 from time import time_ns
 from typing import Final
 
-from etcdpy.api.v2.store import StoreFault, V2Action, V2Error, V2Store, apply_request, dump, import_dump
+from etcdpy.api.v2.store import (
+    StoreFault,
+    V2Action,
+    V2Error,
+    V2Event,
+    V2Store,
+    apply_request,
+    dump,
+    import_dump,
+)
 from etcdpy.api.v2.store.rows import V2Rows
 from etcdpy.proto.etcdserver_pb2 import Request
-from etcdpy.raft.messages import ConfChangeType
+from etcdpy.raft.messages import ConfChange, ConfChangeType
 from etcdpy.server.base.extension import Extension
 from etcdpy.server.base.proposals import Result
 from etcdpy.state.cluster.ids import format_id
 from etcdpy.state.cluster.member import decode_context
-lazy from etcdpy.api.v2.store import V2Event
-lazy from etcdpy.raft.messages import ConfChange
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.state.cluster.membership import BucketWriter, Membership
 

@@ -9,10 +9,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from etcdpy.api.v2.store import format_time
-from etcdpy.raft.messages import MessageType
+from etcdpy.raft.messages import Message, MessageType
 from etcdpy.server.report.raft_status import GO_STATES
 from etcdpy.state.cluster.ids import format_id
-lazy from etcdpy.raft.messages import Message
 lazy from etcdpy.server.base.peers import Transport
 lazy from etcdpy.server.core.member import Member
 

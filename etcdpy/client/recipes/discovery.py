@@ -15,7 +15,7 @@ from typing import Any, Final, Self
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.arguments import checked_ttl
 from etcdpy.client.errors import Closed, EtcdError, LeaseNotFound
-from etcdpy.client.keys import prefix
+from etcdpy.client.keys import Key, prefix
 from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, sync_or_async
 from etcdpy.client.transport.retry import PAUSE_MAX_S
 from etcdpy.client.view import AsyncView, BaseView, View
@@ -23,7 +23,6 @@ from etcdpy.client.view.arguments import checked_name
 from etcdpy.client.view.changes import BaseChanges
 from etcdpy.client.view.follower import Follower
 lazy from etcdpy.client.base import Calls
-lazy from etcdpy.client.keys import Key
 lazy from etcdpy.client.lease import BaseLease, LeaseCalls
 
 # Interval at which a registration checks its lease. A deletion of its key is detected immediately.

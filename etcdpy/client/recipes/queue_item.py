@@ -14,12 +14,11 @@ from etcdpy.client.errors import Conflict, EtcdError, NotHeld, ResourceExhausted
 from etcdpy.client.recipes.queue_keys import Delivery, QueueKeys, QueueState, reads_of
 from etcdpy.client.recipes.queue_retries import RetryPolicy, describe_error, encode_dead_letter
 from etcdpy.client.recipes.unique_entry import UniqueEntry
-from etcdpy.client.recipes.waiting_line import RETRY_PAUSE_S, is_temporary
+from etcdpy.client.recipes.waiting_line import RETRY_PAUSE_S, Claim, LineCalls, is_temporary
 from etcdpy.client.sync_async import AsyncResource, SyncResource, sync_or_async
 from etcdpy.client.transport.retry import is_response_too_large
 lazy from etcdpy.client.compare import Compare
 lazy from etcdpy.client.lease import AsyncLease, Lease
-lazy from etcdpy.client.recipes.waiting_line import Claim, LineCalls
 lazy from etcdpy.client.results import KeyValue, TxnResult
 
 # Maximum random backoff after a conflict. It applies to timed-out workers, which bypass the wait queue.

@@ -30,9 +30,8 @@ from typing import Final
 
 from etcdpy.client import compare, op
 from etcdpy.client.keys import KeyRange, prefix
-from etcdpy.client.results import GetResult
+from etcdpy.client.results import GetResult, KeyValue, TxnResult
 lazy from etcdpy.client.compare import Compare
-lazy from etcdpy.client.results import KeyValue, TxnResult
 
 # A search for new items first tries ranges that extend this many revisions past the cursor, and then the
 # whole queue. Small ranges are cheaper, because etcd counts all keys in a range even if the read has a limit.

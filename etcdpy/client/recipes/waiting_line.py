@@ -29,21 +29,17 @@ from etcdpy.client import compare, lease_stream, op, rpcs
 from etcdpy.client.arguments import checked_timeout, checked_ttl
 from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld, NotSent, ResourceExhausted
 from etcdpy.client.keys import KeyRange, Keys, prefix
-from etcdpy.client.lease import BaseLease, LeaseCalls
+from etcdpy.client.lease import AsyncLease, BaseLease, Lease, LeaseCalls
 from etcdpy.client.lease_stream import WAIT_S_MAX, LeaseStream
 from etcdpy.client.renewal_stream import RenewalStream
-from etcdpy.client.results import GetResult
+from etcdpy.client.results import Event, GetResult, KeyValue
 from etcdpy.client.sync_async import sync_or_async
-from etcdpy.client.transport import forks
+from etcdpy.client.transport import Condition, forks
 from etcdpy.client.transport.retry import is_stream_interrupted
-from etcdpy.client.watch import WatchCalls
+from etcdpy.client.watch import BaseWatch, WatchCalls
 from etcdpy.client.watch.stream import WatchStream
 lazy from etcdpy.client.compare import Compare
-lazy from etcdpy.client.lease import AsyncLease, Lease
-lazy from etcdpy.client.results import Event, KeyValue
-lazy from etcdpy.client.transport import Condition
 lazy from etcdpy.client.transport.caller import Caller
-lazy from etcdpy.client.watch import BaseWatch
 
 # How long a cancelled task waits for the removal of its key. The removal then continues in the background.
 REMOVAL_WAIT_S: Final = 2.0

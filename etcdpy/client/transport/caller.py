@@ -25,14 +25,13 @@ from etcdpy.client.errors import (
     error_from_rpc,
     error_from_status,
 )
-from etcdpy.client.settings import BadEndpoint, Endpoint, needs_tls
+from etcdpy.client.settings import BadEndpoint, Endpoint, Settings, needs_tls
 from etcdpy.client.transport.cluster_choice import ClusterChoice
 from etcdpy.client.transport.retry import Attempts, Backoff, Decision, is_unprocessed
 from etcdpy.client.transport.token_cache import TokenCache
 from etcdpy.foundation.text_input import find_wrapping
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.namespace import Namespace
-lazy from etcdpy.client.settings import Settings
 lazy from etcdpy.client.transport import Metadata, Transport
 
 # After these errors the next RPC goes to another endpoint, even if the failed RPC is not retried.

@@ -12,9 +12,8 @@ from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
-from etcdpy.client.settings import BadEndpoint, Endpoint, needs_tls
+from etcdpy.client.settings import BadEndpoint, Endpoint, Settings, needs_tls
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.client.settings import Settings
 lazy from etcdpy.client.transport.caller import Caller
 
 _LOG: Final = logging.getLogger("etcdpy.client")

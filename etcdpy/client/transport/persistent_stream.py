@@ -12,13 +12,16 @@ import grpc
 lazy from google.protobuf.message import Message
 
 from etcdpy.client.errors import Cancelled, Closed, EtcdError, error_from_rpc
-from etcdpy.client.transport import forks
-from etcdpy.client.transport.retry import AUTHENTICATIONS_MAX, is_stream_interrupted, is_token_refused
+from etcdpy.client.transport import Stream, forks
+from etcdpy.client.transport.retry import (
+    AUTHENTICATIONS_MAX,
+    Backoff,
+    is_stream_interrupted,
+    is_token_refused,
+)
 lazy from etcdpy.client.rpcs import BidirectionalRpc
 lazy from etcdpy.client.settings import Endpoint
-lazy from etcdpy.client.transport import Stream
 lazy from etcdpy.client.transport.caller import Caller
-lazy from etcdpy.client.transport.retry import Backoff
 
 
 class PersistentStream[Request: Message, Response: Message](ABC):

@@ -17,12 +17,12 @@ from etcdpy.client.errors import (
     TEXT_INVALID_TOKEN,
     TEXT_OLD_AUTH_REVISION,
     TEXT_USER_EMPTY,
+    EtcdError,
     NoLeader,
     NoSpace,
     NotSent,
 )
 from etcdpy.proto.unprocessed import UNPROCESSED_TRAILER
-lazy from etcdpy.client.errors import EtcdError
 
 Code = grpc.StatusCode
 

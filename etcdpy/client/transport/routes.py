@@ -20,10 +20,9 @@ import grpc
 import grpc.aio
 
 from etcdpy.client.errors import NotSent, error_from_rpc
-from etcdpy.client.settings import Tls, proxy_for
+from etcdpy.client.settings import Endpoint, Option, Settings, Tls, proxy_for
 from etcdpy.client.transport import forks
 from etcdpy.foundation.systems.sockets import dialed_host
-lazy from etcdpy.client.settings import Endpoint, Option, Settings
 lazy from etcdpy.net.tls.files import READ_BYTES_MAX
 lazy from etcdpy.net.tls.settings import Setup, file_stamps
 lazy from etcdpy.net.tls.tunnel import Tunnel

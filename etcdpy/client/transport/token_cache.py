@@ -11,8 +11,7 @@ from dataclasses import dataclass
 import grpc
 
 from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, error_from_status
-from etcdpy.client.transport import forks
-lazy from etcdpy.client.transport import Transport
+from etcdpy.client.transport import Transport, forks
 
 
 @dataclass(slots=True, eq=False)

@@ -16,15 +16,13 @@ from typing import Any, Self, overload
 
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, sync_or_async
-from etcdpy.client.transport.caller import DEFAULT, Default
+from etcdpy.client.transport.caller import DEFAULT, Default, Timeout
 from etcdpy.client.view.arguments import check_function, check_keys
-from etcdpy.client.view.changes import AsyncChanges, Changes
+from etcdpy.client.view.changes import AsyncChanges, BaseChanges, Changes, ChangeSet
 from etcdpy.client.view.follower import Follower
 lazy from etcdpy.client.base import Calls
 lazy from etcdpy.client.errors import EtcdError
 lazy from etcdpy.client.keys import Key, Keys
-lazy from etcdpy.client.transport.caller import Timeout
-lazy from etcdpy.client.view.changes import BaseChanges, ChangeSet
 lazy from etcdpy.client.view.snapshot import ViewSnapshot
 
 _Copies = dict[object, tuple["ViewSnapshot[Any, Any]", list[Any]]]

@@ -3,8 +3,7 @@
 import inspect
 from annotationlib import Format
 
-from etcdpy.client.keys import KeyRange, as_bytes, bounds
-lazy from etcdpy.client.keys import Keys
+from etcdpy.client.keys import KeyRange, Keys, as_bytes, bounds
 
 
 def check_keys(keys: Keys) -> None:

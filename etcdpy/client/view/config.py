@@ -13,9 +13,8 @@ from etcdpy.client.view import Followed
 from etcdpy.client.view.arguments import check_function
 from etcdpy.client.view.changes import AsyncChanges, Changes
 from etcdpy.client.view.follower import Follower
-from etcdpy.client.view.snapshot import differences
+from etcdpy.client.view.snapshot import Entry, Transition, ViewSnapshot, differences
 lazy from etcdpy.client.base import Calls
-lazy from etcdpy.client.view.snapshot import Entry, Transition, ViewSnapshot
 
 # Edits can arrive together. If the last one is bad, this many revisions before it are tried.
 EARLIER_REVISIONS_MAX: Final = 10

@@ -21,14 +21,12 @@ from etcdpy.client.errors import (
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.retry import is_stream_interrupted
-from etcdpy.client.view.changes import backlog_bytes
+from etcdpy.client.view.changes import BaseChanges, ChangeSet, backlog_bytes
 from etcdpy.client.view.session import Session, ViewStream
-from etcdpy.client.view.snapshot import Entry, next_snapshot, snapshot_of
+from etcdpy.client.view.snapshot import Entry, Transition, ViewSnapshot, next_snapshot, snapshot_of
 from etcdpy.proto import kv_pb2
 lazy from etcdpy.client.keys import Keys
 lazy from etcdpy.client.transport.caller import Caller
-lazy from etcdpy.client.view.changes import BaseChanges, ChangeSet
-lazy from etcdpy.client.view.snapshot import Transition, ViewSnapshot
 lazy from etcdpy.client.watch.stream import ReceivedBatch
 lazy from etcdpy.proto.rpc_pb2 import RangeResponse
 

@@ -26,15 +26,13 @@ from etcdpy.client.errors import (
     ResourceExhausted,
     Unavailable,
 )
-from etcdpy.client.keys import bounds
+from etcdpy.client.keys import Keys, bounds
 from etcdpy.client.paging import read_pages
-from etcdpy.client.watch.stream import Stage, WatchStream, has_ordered_progress
+from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchState, WatchStream, has_ordered_progress
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.client.keys import Keys
 lazy from etcdpy.client.settings import Endpoint
 lazy from etcdpy.client.transport.caller import Caller
 lazy from etcdpy.client.transport.retry import Backoff
-lazy from etcdpy.client.watch.stream import ReceivedBatch, WatchState
 
 # The first page shows how large the values are. Later pages are sized to about `PAGE_BYTES`.
 FIRST_PAGE_KEYS: Final = 100

@@ -12,10 +12,9 @@ from math import isqrt
 from typing import Any, Final, overload
 
 from etcdpy.client.errors import InvalidValue
-from etcdpy.client.results import key_value
+from etcdpy.client.results import KeyValue, key_value
 from etcdpy.proto import kv_pb2
 lazy from etcdpy.client.keys import Key
-lazy from etcdpy.client.results import KeyValue
 
 """The type of the keys that a view returns."""
 RECENT_KEYS_MAX: Final = 32

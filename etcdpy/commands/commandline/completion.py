@@ -7,8 +7,7 @@ start Python.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from etcdpy.commands.commandline.parser import UsageError
-lazy from etcdpy.commands.commandline.parser import Command
+from etcdpy.commands.commandline.parser import Command, UsageError
 
 SHELLS: Final = ("bash", "zsh", "fish", "powershell")
 

@@ -9,7 +9,7 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.client.keys import UNBOUNDED, prefix_end
 from etcdpy.commands.ctl import responses
-from etcdpy.commands.ctl.client import go_error_text, open_client, read_password
+from etcdpy.commands.ctl.client import CommandClient, go_error_text, open_client, read_password
 from etcdpy.commands.ctl.log_lines import log_line
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line, read_rest_of_file
@@ -23,7 +23,6 @@ from etcdpy.operations.invocation.errors import (
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.rpcs import UnaryRpc
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 NO_ROOT_ROLE: Final = "etcdserver: root user does not have root role"

@@ -5,7 +5,7 @@ from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_USER_EMPTY, EtcdError, PermissionDenied, Unimplemented
-from etcdpy.commands.ctl.client import go_error_text, open_quiet_client
+from etcdpy.commands.ctl.client import CommandClient, go_error_text, open_quiet_client
 from etcdpy.commands.ctl.printer import Output, write
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import CommandError, check_argument_count
@@ -13,7 +13,6 @@ from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.backup_pb2 import MakeBaseRequest, MakeBaseResponse
 from etcdpy.proto.sizes import human_bytes
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 # Defined here because the gRPC proxy forwards every RPC in `rpcs`, and it must not forward this one.

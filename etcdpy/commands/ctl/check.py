@@ -13,16 +13,14 @@ from typing import Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.client.keys import prefix_end
-from etcdpy.client.settings import Endpoint
+from etcdpy.client.settings import Endpoint, Settings
 from etcdpy.commands.commandline.go_text import quote
-from etcdpy.commands.ctl.client import go_error_text, open_client
+from etcdpy.commands.ctl.client import CommandClient, go_error_text, open_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.doctor.sockets import Dialer
 from etcdpy.operations.invocation.errors import EXIT_BAD_FEATURE, EXIT_ERROR, EXIT_INVALID_INPUT, CommandError
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.client.settings import Settings
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 LOAD_NAMES: Final = {"s": "s", "small": "s", "m": "m", "medium": "m", "l": "l", "large": "l"} | {

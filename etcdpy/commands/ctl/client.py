@@ -42,7 +42,7 @@ from etcdpy.operations.invocation.errors import (
     EXIT_INTERRUPTED,
     CommandError,
 )
-from etcdpy.operations.invocation.options import Options
+from etcdpy.operations.invocation.options import Options, Value
 lazy from etcdpy.client.errors import (
     Code,
     DeadlineExceeded,
@@ -60,7 +60,6 @@ lazy from etcdpy.client.transport.sync_transport import SyncTransport
 lazy from etcdpy.commands.ctl.ineffective import find_ineffective
 lazy from etcdpy.net.web_proxy import BadProxy
 lazy from etcdpy.operations.doctor.causes import Cause, Failure
-lazy from etcdpy.operations.invocation.options import Value
 
 SECRET_FLAGS: Final = ("password", "auth-jwt-token")
 # Default message size limits of etcd's Go client, used if the corresponding flag is 0.

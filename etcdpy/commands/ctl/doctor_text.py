@@ -8,9 +8,15 @@ from typing import Final
 from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.commands.ctl.usage_text import LINE_LETTERS
 from etcdpy.operations.doctor.pages import MANUAL, page_of
-from etcdpy.operations.doctor.report import plain_command, safe_text
+from etcdpy.operations.doctor.report import (
+    DoctorReport,
+    Finding,
+    MemberRow,
+    Program,
+    plain_command,
+    safe_text,
+)
 from etcdpy.proto.sizes import human_bytes
-lazy from etcdpy.operations.doctor.report import DoctorReport, Finding, MemberRow, Program
 
 HEADINGS: Final = ("member", "id", "role", "url", "server", "size", "quota", "lag")
 

@@ -13,7 +13,7 @@ from etcdpy.client.errors import TEXT_PERMISSION_DENIED, DeadlineExceeded, EtcdE
 from etcdpy.client.settings import BadEndpoint
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.alarm import GET_ALARMS
-from etcdpy.commands.ctl.client import command_errors, go_error_text, open_client
+from etcdpy.commands.ctl.client import CommandClient, command_errors, go_error_text, open_client
 from etcdpy.commands.ctl.fields_format import EndpointHealth, alarm_name
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.durations import duration_text
@@ -21,7 +21,6 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import EXIT_ERROR, CommandError
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.rpcs import UnaryRpc
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 PROBE_KEY: Final = b"health"

@@ -2,9 +2,8 @@
 
 from collections.abc import Iterator
 
-from etcdpy.client.settings import Endpoint, proxy_for
+from etcdpy.client.settings import Endpoint, Settings, proxy_for
 from etcdpy.commands.ctl.log_lines import log_line
-lazy from etcdpy.client.settings import Settings
 lazy from etcdpy.net.web_proxy import has_proxy
 lazy from etcdpy.operations.invocation.options import Options
 

@@ -18,14 +18,13 @@ from etcdpy.client.recipes.election import Election
 from etcdpy.client.recipes.waiting_line import LineCalls
 from etcdpy.client.sync_async import SyncMixin, iterate_sync, run_sync
 from etcdpy.commands.ctl import responses
-from etcdpy.commands.ctl.client import go_error_text, open_client
+from etcdpy.commands.ctl.client import CommandClient, go_error_text, open_client
 from etcdpy.commands.ctl.watch import run_command
 from etcdpy.foundation.systems.signals import ENDING_SIGNALS
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 DEFAULT_TTL_SECONDS: Final = 60

@@ -12,7 +12,13 @@ from etcdpy.client.etcdctl_settings import TlsOptions
 from etcdpy.client.keys import prefix_end
 from etcdpy.client.paging import read_pages
 from etcdpy.client.sync_async import iterate_sync
-from etcdpy.commands.ctl.client import command_errors, create_client, open_client, read_credentials
+from etcdpy.commands.ctl.client import (
+    CommandClient,
+    command_errors,
+    create_client,
+    open_client,
+    read_credentials,
+)
 from etcdpy.commands.ctl.mirror_writer import MirrorWriter
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.streams import ResumingWatch
@@ -20,7 +26,6 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 PAGE_KEYS: Final = 1000

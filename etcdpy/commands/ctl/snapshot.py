@@ -12,7 +12,7 @@ from etcdpy.client.errors import EtcdError, InvalidArgument, NotSent, Permission
 from etcdpy.client.sync_async import run_sync
 from etcdpy.commands.commandline.go_text import quote
 from etcdpy.commands.commandline.version import etcd_program_name
-from etcdpy.commands.ctl.client import go_error_text, open_client
+from etcdpy.commands.ctl.client import CommandClient, go_error_text, open_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.fsync import BackgroundSync, sync_file, sync_name
@@ -25,7 +25,6 @@ from etcdpy.operations.invocation.errors import (
 )
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 

@@ -13,10 +13,9 @@ from etcdpy.client.errors import DeadlineExceeded, EtcdError, LeaseNotFound
 from etcdpy.client.lease_stream import LeaseStream, clock
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchState, WatchStream
-from etcdpy.commands.ctl.client import command_errors, go_error_text
+from etcdpy.commands.ctl.client import CommandClient, command_errors, go_error_text
 from etcdpy.operations.invocation.errors import EXIT_BAD_CONNECTION, CommandError
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.ctl.client import CommandClient
 
 RETRY_SECONDS: Final = 0.5
 # A watch stops reading its stream while the responses that wait for the command are larger than this.

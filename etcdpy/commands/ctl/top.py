@@ -20,7 +20,7 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_PERMISSION_DENIED, TEXT_USER_EMPTY, EtcdError, Unimplemented
 from etcdpy.client.settings import BadEndpoint, Endpoint
 from etcdpy.commands.commandline.table import columns_text, table_text
-from etcdpy.commands.ctl.client import go_error_text, open_quiet_client
+from etcdpy.commands.ctl.client import CommandClient, go_error_text, open_quiet_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation import threads
 from etcdpy.foundation.redaction import hide_in_setting
@@ -37,7 +37,6 @@ from etcdpy.operations.top_report import CANNOT_COUNT, MemberCount, format_repor
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.load import REPORTED_ROWS_MAX, TOP, check_request
 from etcdpy.proto.top_pb2 import TopRequest, TopResponse
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 # It is not in `rpcs`, whose RPCs the gRPC proxy forwards regardless of its namespace.

@@ -12,15 +12,13 @@ from functools import partial
 from typing import Final
 
 from etcdpy.commands.commandline.parser import Flag
-from etcdpy.config.logs.logger import error_text
+from etcdpy.config.logs.logger import Logger, error_text
 from etcdpy.net.dialing import dial
-from etcdpy.net.srv_records import DnsResolver, LookupFailed, find_client_endpoints
+from etcdpy.net.srv_records import DnsResolver, LookupFailed, SrvResolver, find_client_endpoints
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.settings import Setup
 from etcdpy.net.tls.setups import LoggingObserver
 from etcdpy.operations.invocation.errors import CommandError
-lazy from etcdpy.config.logs.logger import Logger
-lazy from etcdpy.net.srv_records import SrvResolver
 lazy from etcdpy.operations.invocation.options import Options
 
 # The flags that `find_endpoints` reads.

@@ -16,18 +16,16 @@ from etcdpy.commands.commandline.parser import Command, Flag, define_command
 from etcdpy.commands.proxy import command, endpoints
 from etcdpy.commands.proxy.tcp_forwarding import Forwarder, Target
 from etcdpy.config import process
-from etcdpy.config.logs.logger import open_logger
+from etcdpy.config.logs.logger import Logger, open_logger
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting
 from etcdpy.foundation.systems import limits
 from etcdpy.foundation.systems.sockets import error_reason
 from etcdpy.net.http1.listening import is_local, is_wildcard
 from etcdpy.operations.invocation.errors import CommandError
-from etcdpy.operations.invocation.options import Seconds
+from etcdpy.operations.invocation.options import Options, Seconds
 from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.state.cluster.urls import split_host_port
-lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.net.srv_records import SrvResolver
-lazy from etcdpy.operations.invocation.options import Options
 
 # The retry delay used when `--retry-delay` is 0, as in etcd.
 RETRY_DELAY_DEFAULT_S: Final = 300.0

@@ -18,7 +18,7 @@ from etcdpy.commands.proxy.grpc.server import Proxy, ProxySettings
 from etcdpy.config import process, validation
 from etcdpy.config.harms import judge_start
 from etcdpy.config.ineffective import find_ineffective
-from etcdpy.config.logs.logger import error_text, open_logger
+from etcdpy.config.logs.logger import Logger, error_text, open_logger
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import BadValue, ConfigError, parse_origins
 from etcdpy.foundation.systems import limits
@@ -29,11 +29,9 @@ from etcdpy.net.tls.files import read_certificates
 from etcdpy.net.tls.identity import common_name
 from etcdpy.net.tls.settings import Setup, path_or_none
 from etcdpy.operations.invocation.errors import CommandError
-from etcdpy.operations.invocation.options import Seconds
+from etcdpy.operations.invocation.options import Options, Seconds
 from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.state.cluster.urls import BadUrl, Url, valid_urls
-lazy from etcdpy.config.logs.logger import Logger
-lazy from etcdpy.operations.invocation.options import Options
 
 LISTEN_ADDRESS: Final = "127.0.0.1:23790"
 INT32_MAX: Final = 2**31 - 1

@@ -18,12 +18,11 @@ from time import monotonic
 from typing import Final
 lazy import random
 
-from etcdpy.config.logs.logger import error_text
+from etcdpy.config.logs.logger import Logger, error_text
 from etcdpy.net.dialing import dial
 from etcdpy.net.hang_ups import CHECK_INTERVAL_S, has_given_up
 from etcdpy.net.http1.listening import bind, enable_keepalive, start_listeners
 from etcdpy.net.tasks import Tasks
-lazy from etcdpy.config.logs.logger import Logger
 
 CONNECT_TIMEOUT_S: Final = 5.0
 # The listen backlog. etcd's gateway uses the same value if the system allows it.

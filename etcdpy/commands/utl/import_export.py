@@ -55,14 +55,12 @@ from etcdpy.server.snapshots import (
 )
 from etcdpy.state.cluster.member import encode_member
 from etcdpy.state.cluster.membership import CLUSTER_VERSION_KEY, DOWNGRADE_KEY, Membership
-from etcdpy.state.cluster.v2_format import dump_store
+from etcdpy.state.cluster.v2_format import ClusterState, dump_store
 from etcdpy.state.cluster.version import MIN_CLUSTER_VERSION, BadVersion, Version
 from etcdpy.storage import bolt
-from etcdpy.storage.backend import NAMES, Backend, Bucket, explained
+from etcdpy.storage.backend import NAMES, Backend, Bucket, Reader, explained
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.server.startup.bootstrap import Layout
-lazy from etcdpy.state.cluster.v2_format import ClusterState
-lazy from etcdpy.storage.backend import Reader
 
 # Older members panic when they apply the entries in which etcdpy publishes versions and attributes.
 OLDEST_PEER = Version(3, 5)

@@ -13,7 +13,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from etcdpy.commands.commandline.help import report_unknown_subcommand, report_usage_error, usage_text
-from etcdpy.commands.commandline.parser import HelpRequested, UsageError, parse
+from etcdpy.commands.commandline.parser import Command, HelpRequested, UsageError, parse
 from etcdpy.commands.utl.commands import ROOT
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
@@ -29,7 +29,6 @@ from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendError
-lazy from etcdpy.commands.commandline.parser import Command
 
 READ_NO_DATA: Final = ("completion", "link", "version")
 NEED_UNIX: Final = ("backup", "link", "recover", "salvage")

@@ -14,8 +14,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 
-from etcdpy.config.logs.outputs import StreamSink, take_batch
-lazy from etcdpy.config.logs.outputs import Output
+from etcdpy.config.logs.outputs import Output, StreamSink, take_batch
 
 # Queue capacity per output: about 20,000 lines.
 QUEUE_BYTES_MAX = 4 << 20

@@ -9,9 +9,8 @@ from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrad
 
 from etcdpy.net.http1.flow_control import FlowControl, WriteProgress
 from etcdpy.net.http1.http1_request import PHRASES, Http1Request
-from etcdpy.net.http1.messages import BodyError, BodyTooSlow
+from etcdpy.net.http1.messages import Body, BodyError, BodyTooSlow
 from etcdpy.net.http1.request_heads import BadHead, HeadRewriter, RequestHead, possible_end_of_chunks
-lazy from etcdpy.net.http1.messages import Body
 lazy from etcdpy.net.http1.server import HttpServer
 
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"

@@ -4,8 +4,7 @@ import posixpath
 from collections.abc import Mapping
 from urllib.parse import quote
 
-from etcdpy.net.http1.messages import Response
-lazy from etcdpy.net.http1.messages import Handler, Request
+from etcdpy.net.http1.messages import Handler, Request, Response
 
 JSON = "application/json"
 _NO_SNIFF = {"X-Content-Type-Options": "nosniff"}

@@ -8,8 +8,7 @@ from etcdpy.foundation.memory import memory_bytes
 from etcdpy.net.connection_memory import ConnectionMemory
 from etcdpy.net.http1.connection import CONNECTION_BYTES, ServerConnection
 from etcdpy.net.http1.limits import HttpLimits
-from etcdpy.net.http1.messages import run_handler
-lazy from etcdpy.net.http1.messages import Handler, Request
+from etcdpy.net.http1.messages import Handler, Request, run_handler
 
 # The least memory budget. It has room for the largest request of a peer.
 MEMORY_BYTES_MIN = 128 * 1024 * 1024

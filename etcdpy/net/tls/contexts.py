@@ -26,12 +26,10 @@ from etcdpy.net.tls.chains import complete_chain, direct_chain
 from etcdpy.net.tls.files import READ_BYTES_MAX, read_authorities, read_key_pair
 from etcdpy.net.tls.identity import RevocationLists
 from etcdpy.net.tls.sessions import SessionLimit, peek_session_id
-from etcdpy.net.tls.settings import BadTls, configure_protocol
+from etcdpy.net.tls.settings import BadTls, FileContent, Setup, configure_protocol
 from etcdpy.net.tls.syntax import check_syntax
-from etcdpy.net.tls.verifier import Verifier, now
+from etcdpy.net.tls.verifier import Chain, Verified, Verifier, now
 from etcdpy.net.tls.watched_files import WatchedFiles
-lazy from etcdpy.net.tls.settings import FileContent, Setup
-lazy from etcdpy.net.tls.verifier import Chain, Verified
 
 # Maximum number of cached anchor contexts: one per issuing CA or unusual leaf. Creating one takes about 1 ms.
 ANCHORS_MAX = 256

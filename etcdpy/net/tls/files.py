@@ -21,8 +21,7 @@ from cryptography.hazmat.primitives import serialization
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.net.tls import der
 from etcdpy.net.tls.private_file import as_file
-from etcdpy.net.tls.settings import BadTls, FileContent
-lazy from etcdpy.net.tls.settings import Source
+from etcdpy.net.tls.settings import BadTls, FileContent, Source
 
 if TYPE_CHECKING:
     Warn = Callable[[str], None]

@@ -8,10 +8,9 @@ from pathlib import Path
 
 from etcdpy.net.tls import der
 from etcdpy.net.tls.certificates import BadCertificate
-from etcdpy.net.tls.files import certificates_pem, read_authorities
+from etcdpy.net.tls.files import KeyPair, certificates_pem, read_authorities
 from etcdpy.net.tls.private_file import as_file
 from etcdpy.net.tls.settings import BadTls
-lazy from etcdpy.net.tls.files import KeyPair
 
 
 def load_key_pair(context: ssl.SSLContext, pair: KeyPair) -> None:

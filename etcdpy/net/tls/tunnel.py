@@ -19,8 +19,7 @@ from typing import TYPE_CHECKING
 from etcdpy.foundation.systems.sockets import HAS_ABSTRACT_SOCKETS, error_reason, is_foreign
 from etcdpy.net.dialing import dial
 from etcdpy.net.tls.alerts import explain
-from etcdpy.net.tls.contexts import ReloadingContext
-lazy from etcdpy.net.tls.contexts import Observer
+from etcdpy.net.tls.contexts import Observer, ReloadingContext
 lazy from etcdpy.net.tls.settings import Setup
 lazy from etcdpy.net.web_proxy import WebProxy
 

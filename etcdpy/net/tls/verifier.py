@@ -6,9 +6,8 @@ from dataclasses import dataclass
 
 from etcdpy.net.tls import chains, der
 from etcdpy.net.tls.certificates import BadCertificate
-from etcdpy.net.tls.identity import alternative_names, common_name, decode, has_name
+from etcdpy.net.tls.identity import RevocationLists, alternative_names, common_name, decode, has_name
 lazy from etcdpy.net.tls.chains import CertificatePath
-lazy from etcdpy.net.tls.identity import RevocationLists
 lazy from etcdpy.net.tls.settings import Setup
 
 # Maximum number of cached verified chains. The cache saves signature checks when a client reconnects.

@@ -15,10 +15,9 @@ from pathlib import Path
 from typing import Final
 
 from etcdpy.config.flags import AUDIT_STREAMS
-from etcdpy.config.logs.outputs import RotatedFile, Rotation, open_to_append, take_batch
+from etcdpy.config.logs.outputs import Output, RotatedFile, Rotation, open_to_append, take_batch
 from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.systems.files import ATOMIC_PIPE_BYTES, HAS_MODES, NO_TERMINAL, posix_files
-lazy from etcdpy.config.logs.outputs import Output
 
 FILE_BATCH_BYTES: Final = 1 << 16
 # The thread waits this long for further lines, so that it takes the GIL once for many of them.

@@ -9,10 +9,9 @@ from etcdpy.net.tls.presented import presented_name
 from etcdpy.operations.audit import operations
 from etcdpy.operations.audit.calls import outcome_of_failure
 from etcdpy.operations.audit.lines import text_field
-from etcdpy.operations.audit.recorder import ADMIN, ALL, CHANGED, REFUSED, UNCHANGED, WRITES
+from etcdpy.operations.audit.recorder import ADMIN, ALL, CHANGED, REFUSED, UNCHANGED, WRITES, Caller, Recorder
 from etcdpy.state.cluster.membership import MembershipError
 lazy from etcdpy.net.http1.messages import Request as HttpRequest
-lazy from etcdpy.operations.audit.recorder import Caller, Recorder
 lazy from etcdpy.proto.etcdserver_pb2 import Request
 lazy from etcdpy.server.base.proposals import Done, Result
 

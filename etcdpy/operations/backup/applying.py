@@ -24,13 +24,12 @@ from etcdpy.state.auth.tokens import NoTokens
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.membership import MembershipError
 from etcdpy.state.mvcc.bulk_compaction import remove_replaced_records
-from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend import Backend, Bucket
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.server.base.extension import Extension
 lazy from etcdpy.server.base.proposals import Result
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.state.auth import AuthInfo, Tokens
-lazy from etcdpy.storage.backend import Backend
 
 if TYPE_CHECKING:
     # Receives an entry, and the kind, the request and the user that it contains.

@@ -12,7 +12,7 @@ from typing import Final
 
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup import decision, names
-from etcdpy.operations.backup.archive import CLOCK_SKEW_NS_MAX
+from etcdpy.operations.backup.archive import CLOCK_SKEW_NS_MAX, Archive
 from etcdpy.operations.backup.decision import Choice, Refusal
 from etcdpy.operations.backup.errors import (
     BackupError,
@@ -22,13 +22,10 @@ from etcdpy.operations.backup.errors import (
     NotRestorableError,
     StoreError,
 )
-from etcdpy.operations.backup.format import MAYBE_DRILL, Mark, Timeline
+from etcdpy.operations.backup.format import MAYBE_DRILL, BaseManifest, Mark, Timeline
 from etcdpy.operations.backup.log import ArchivedLog
-from etcdpy.operations.backup.progress import no_progress
-lazy from etcdpy.operations.backup.archive import Archive
-lazy from etcdpy.operations.backup.format import BaseManifest
+from etcdpy.operations.backup.progress import ShowProgress, no_progress
 lazy from etcdpy.operations.backup.log_map import Segment
-lazy from etcdpy.operations.backup.progress import ShowProgress
 
 # `spans` reads all headers if a log has at most this many segments, which takes a few seconds.
 CHECKED_REMOTE_MAX: Final = 2_000

@@ -6,16 +6,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.operations.backup.applying import Replayer
-from etcdpy.operations.backup.authors import Authors
+from etcdpy.operations.backup.authors import Author, Authors
 from etcdpy.operations.backup.bases import opened_base
 from etcdpy.operations.backup.errors import MissingError
-from etcdpy.operations.backup.replay import apply_segment, explained_failures
+from etcdpy.operations.backup.replay import Replay, apply_segment, explained_failures
 from etcdpy.operations.backup.workspace import workspace
-lazy from etcdpy.operations.backup.authors import Author
 lazy from etcdpy.operations.backup.catalog import TimelineCatalog
 lazy from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
 lazy from etcdpy.operations.backup.progress import ShowProgress
-lazy from etcdpy.operations.backup.replay import Replay
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.state.auth import AuthInfo

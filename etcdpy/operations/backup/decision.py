@@ -7,8 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from etcdpy.operations.backup.log_map import later_mark
-lazy from etcdpy.operations.backup.log_map import LogMap, Segment
+from etcdpy.operations.backup.log_map import LogMap, Segment, later_mark
 
 if TYPE_CHECKING:
     from etcdpy.operations.backup.format import BaseManifest, Mark

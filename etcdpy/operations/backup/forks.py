@@ -10,13 +10,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.backup.change_replay import replay_changes
+from etcdpy.operations.backup.change_replay import ChangeReplay, replay_changes
 from etcdpy.operations.backup.errors import DamagedError, WrongKeyError
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc.record_pages import record_pages
 from etcdpy.state.mvcc.records import DELETE, encode_main, main_of
 lazy from etcdpy.operations.backup.catalog import TimelineCatalog
-lazy from etcdpy.operations.backup.change_replay import ChangeReplay
 lazy from etcdpy.operations.backup.progress import ShowProgress
 lazy from etcdpy.state.mvcc import Store
 

@@ -10,8 +10,7 @@ from typing import Final, NamedTuple
 
 from etcdpy.operations.backup import names
 from etcdpy.proto.entry_ids import request_id
-from etcdpy.raft.messages import EntryType
-lazy from etcdpy.raft.messages import Entry
+from etcdpy.raft.messages import Entry, EntryType
 
 FORMAT: Final = 1
 # The `reason` of a claim; see `Timeline.is_claim`.

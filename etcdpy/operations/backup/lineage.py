@@ -5,12 +5,10 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from etcdpy.operations.backup.catalog import time_text
+from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog, time_text
 from etcdpy.operations.backup.errors import NotRestorableError
-from etcdpy.operations.backup.moments import choose_files
-lazy from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
+from etcdpy.operations.backup.moments import Moment, choose_files
 lazy from etcdpy.operations.backup.forks import find_fork  # requires Unix
-lazy from etcdpy.operations.backup.moments import Moment
 lazy from etcdpy.operations.backup.progress import ShowProgress
 
 if TYPE_CHECKING:

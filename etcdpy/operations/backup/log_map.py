@@ -11,8 +11,7 @@ from itertools import accumulate
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from etcdpy.operations.backup.errors import StoreError
-lazy from etcdpy.operations.backup.errors import BackupError
+from etcdpy.operations.backup.errors import BackupError, StoreError
 
 if TYPE_CHECKING:
     from etcdpy.operations.backup.format import Mark, SegmentHeader

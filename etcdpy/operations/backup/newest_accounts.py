@@ -13,10 +13,9 @@ from etcdpy.operations.backup.errors import DamagedError
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.requests import kind_of
 from etcdpy.server.base.errors import UnreadableEntry
-from etcdpy.storage.backend import NAMES, Bucket
+from etcdpy.storage.backend import NAMES, Backend, Bucket
 lazy from etcdpy.operations.backup.progress import ShowProgress
 lazy from etcdpy.operations.backup.replay import Replay
-lazy from etcdpy.storage.backend import Backend
 
 BUCKETS: Final = (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES)
 

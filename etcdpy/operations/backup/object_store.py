@@ -22,9 +22,8 @@ from etcdpy.operations.backup.errors import (
     StoreError,
     UnavailableError,
 )
-from etcdpy.operations.backup.location import import_extra
+from etcdpy.operations.backup.location import Location, import_extra
 from etcdpy.operations.backup.threads import Feeder
-lazy from etcdpy.operations.backup.location import Location
 
 # Stores accept up to 10,000 parts of at least 5 MiB each. This part size allows files of up to 78 GiB.
 PART_BYTES: Final = 8 << 20

@@ -15,12 +15,11 @@ from etcdpy.operations.backup.applying import NO_LIMIT, Replayer
 from etcdpy.operations.backup.bases import opened_base
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
 from etcdpy.operations.backup.moments import Moment, choose_files
-from etcdpy.operations.backup.progress import no_progress
+from etcdpy.operations.backup.progress import ShowProgress, no_progress
 from etcdpy.operations.backup.workspace import workspace
 from etcdpy.server.base.errors import UnreadableEntry
 from etcdpy.storage.backend import BackendError
 lazy from etcdpy.operations.backup.decision import Choice
-lazy from etcdpy.operations.backup.progress import ShowProgress
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.state.mvcc import Store

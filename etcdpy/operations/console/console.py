@@ -15,7 +15,7 @@ from etcdpy.api.rpc.http.gateway_json import encode
 from etcdpy.api.rpc.http.multiplexed import client_of
 from etcdpy.api.rpc.http.web_pages import WebPages
 from etcdpy.api.rpc.services.readable import readable_store
-from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.messages import Handler, Request, Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found, redirect
 from etcdpy.operations.console.activity import INTERVAL_S, Activity
 from etcdpy.operations.console.findings import Findings, findings_json
@@ -33,7 +33,6 @@ lazy from etcdpy.api.rpc.grpc.router import Router
 lazy from etcdpy.api.rpc.port.listeners import Listeners
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.foundation.metrics import Family
-lazy from etcdpy.net.http1.messages import Handler, Request
 lazy from etcdpy.operations.console.pages import find_page
 lazy from etcdpy.operations.console.password_check import check_password
 lazy from etcdpy.operations.console.top import count_traffic

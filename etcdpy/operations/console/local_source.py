@@ -11,7 +11,7 @@ lazy from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.client.errors import DeadlineExceeded, EtcdError, Unavailable, error_from_status
-from etcdpy.foundation.metrics import exposition
+from etcdpy.foundation.metrics import Family, exposition
 from etcdpy.foundation.threads import complete
 from etcdpy.operations.doctor.certificates import certificates_in
 from etcdpy.operations.doctor.metrics import parse_metrics
@@ -20,7 +20,6 @@ from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.client.rpcs import UnaryRpc
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.foundation.metrics import Family
 lazy from etcdpy.server.base.proposals import Result
 
 # Timeout for calls into the event loop, so that the thread exits if the loop has stopped.

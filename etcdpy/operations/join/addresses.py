@@ -7,8 +7,7 @@ from contextlib import suppress
 from etcdpy.client.settings import BadEndpoint, Endpoint
 from etcdpy.net.http1.listening import is_local
 from etcdpy.net.name_lookups import find_addresses
-from etcdpy.state.cluster.urls import is_loopback
-lazy from etcdpy.state.cluster.urls import Url
+from etcdpy.state.cluster.urls import Url, is_loopback
 
 PORT_MAX = 65_535
 

@@ -15,11 +15,10 @@ from etcdpy.foundation.deployment import own_deployment
 from etcdpy.foundation.systems.shells import POSIX_SHELL
 from etcdpy.operations.join.decision import Refuse, Wait
 from etcdpy.server.startup.advice import archive_source, in_place_flags
-from etcdpy.state.cluster.bootstrap import BootstrapError
+from etcdpy.state.cluster.bootstrap import BootstrapError, Cluster
 lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 # Returns the id of a timeline that has data, "" if there is none, or the error of the store.
 type FindData = Callable[[], Awaitable[str | Exception]]

@@ -36,10 +36,9 @@ from dataclasses import dataclass, field, replace
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.operations.join.addresses import find_flaw, means_own_machine
 from etcdpy.state.cluster.bootstrap import Cluster
-from etcdpy.state.cluster.founding import Stage
+from etcdpy.state.cluster.founding import FoundingReport, Stage
 from etcdpy.state.cluster.urls import Url
 lazy from etcdpy.state.cluster import MemberRecord
-lazy from etcdpy.state.cluster.founding import FoundingReport
 
 # The quota must exceed the database size by this margin, because writes continue during the join and etcd
 # counts pages differently.

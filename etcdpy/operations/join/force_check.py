@@ -13,7 +13,7 @@ from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.api.peer.port import peer_client
 from etcdpy.operations.join.waiting_port import WaitingPort
 from etcdpy.server.core.origin import Lineage
-from etcdpy.server.startup.bootstrap import layout
+from etcdpy.server.startup.bootstrap import StoredCluster, layout
 from etcdpy.server.startup.force_flag import FORCED_NAME
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
@@ -21,7 +21,6 @@ lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.http1.client import HttpClient
-lazy from etcdpy.server.startup.bootstrap import StoredCluster
 lazy from etcdpy.state.cluster import MemberRecord
 
 WAIT_S = 30.0

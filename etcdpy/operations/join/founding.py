@@ -1,9 +1,8 @@
 """The cluster that a member with `--join` may bootstrap."""
 
 from etcdpy.config.validation import check_initial_cluster
-from etcdpy.state.cluster.bootstrap import new_cluster
+from etcdpy.state.cluster.bootstrap import Cluster, new_cluster
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 
 def founding_cluster(config: Config) -> Cluster | None:

@@ -11,7 +11,7 @@ from etcdpy.client.errors import EtcdError
 from etcdpy.config.validation import check_initial_cluster
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.operations.fencing.files import is_set_aside
-from etcdpy.operations.join.archive_check import find_obstacle, wait_or_refuse
+from etcdpy.operations.join.archive_check import FindData, find_obstacle, wait_or_refuse
 from etcdpy.operations.join.cluster_api import ClusterApi, describe_denial, is_denial
 from etcdpy.operations.join.decision import (
     Add,
@@ -20,6 +20,7 @@ from etcdpy.operations.join.decision import (
     Found,
     Refuse,
     Remove,
+    Seen,
     Wait,
     decide,
     describe_raising,
@@ -31,16 +32,13 @@ from etcdpy.operations.join.survey import Survey
 from etcdpy.operations.join.waiting_port import WaitingPort
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
 from etcdpy.server.startup.bootstrap import layout
-from etcdpy.state.cluster.bootstrap import BootstrapError, check_advertised_urls
+from etcdpy.state.cluster.bootstrap import BootstrapError, Cluster, check_advertised_urls
 from etcdpy.state.cluster.founding import FoundingReport, Stage
 lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.http1.client import HttpClient
-lazy from etcdpy.operations.join.archive_check import FindData
-lazy from etcdpy.operations.join.decision import Seen
 lazy from etcdpy.server.core.member import Member
-lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 PAUSE_S_MIN = 0.05
 PAUSE_S_MAX = 0.5

@@ -15,17 +15,19 @@ from etcdpy.api.peer.calls import try_urls
 from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.net.name_lookups import find_addresses
 from etcdpy.operations.join.addresses import is_elsewhere, means_own_machine
-from etcdpy.operations.join.cluster_api import Listing, describe_denial, describe_failures, is_denial
-from etcdpy.operations.join.decision import MemberList, Seen
-from etcdpy.operations.join.waiting_port import EMPTY_URLS
+from etcdpy.operations.join.cluster_api import (
+    ClusterApi,
+    Listing,
+    describe_denial,
+    describe_failures,
+    is_denial,
+)
+from etcdpy.operations.join.decision import Applicant, MemberList, Seen
+from etcdpy.operations.join.waiting_port import EMPTY_URLS, WaitingPort
 from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
-from etcdpy.state.cluster.urls import valid_urls
+from etcdpy.state.cluster.urls import Url, valid_urls
 lazy from etcdpy.net.http1.client import HttpClient
-lazy from etcdpy.operations.join.cluster_api import ClusterApi
-lazy from etcdpy.operations.join.decision import Applicant
-lazy from etcdpy.operations.join.waiting_port import WaitingPort
 lazy from etcdpy.state.cluster import MemberRecord
-lazy from etcdpy.state.cluster.urls import Url
 
 if TYPE_CHECKING:
     Urls = tuple[str, ...]

@@ -16,18 +16,16 @@ from etcdpy.api.peer.headers import CLUSTER_ID, RAFT_TO, SERVER_FROM, parse_id
 from etcdpy.api.peer.port import STREAMS_CLOSE_TIMEOUT_S, bind_peer_url
 from etcdpy.net.http1.limits import HttpLimits
 from etcdpy.net.http1.listening import close_listeners, start_listeners
-from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.messages import Request, Response
 from etcdpy.net.http1.responses import JSON
 from etcdpy.net.http1.server import HttpServer
 from etcdpy.operations.join.decision import Dial
 from etcdpy.server.process.descriptors import peer_connections_max
-from etcdpy.state.cluster.founding import FOUNDING_PATH
+from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport
 lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.net.http1.messages import Request
 lazy from etcdpy.state.cluster.bootstrap import Cluster
-lazy from etcdpy.state.cluster.founding import FoundingReport
 
 # Members retry a failed dial every 100 ms, so this is long enough for every running peer to dial.
 LISTEN_S = 1.0

@@ -19,8 +19,7 @@ from etcdpy.server.core.origin import ORIGIN_BYTES
 from etcdpy.state.auth.store import ENABLED_KEY
 from etcdpy.state.mvcc.compaction import FINISHED, compacted_revision, stored_revision
 from etcdpy.state.mvcc.records import main_of
-from etcdpy.storage.backend import Bucket
-lazy from etcdpy.storage.backend import Backend
+from etcdpy.storage.backend import Backend, Bucket
 
 _LENGTH: Final = Struct(">I")
 

@@ -10,23 +10,20 @@ from etcdpy.foundation.paths import is_present
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
-from etcdpy.operations.offline.stopped_member import read_member
+from etcdpy.operations.offline.stopped_member import StoppedMember, read_member
 from etcdpy.server.base.scheduler import ROWS_MAX
 from etcdpy.server.snapshots import ReceivedDatabases
-from etcdpy.server.startup.bootstrap import HEAD_BYTES, IDENTITY_IDS, IDENTITY_KEY
+from etcdpy.server.startup.bootstrap import HEAD_BYTES, IDENTITY_IDS, IDENTITY_KEY, Layout
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.storage import bolt, wal
-from etcdpy.storage.backend import NAMES, Bucket
+from etcdpy.storage.backend import NAMES, Bucket, Reader
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TAILS_NAME
 from etcdpy.storage.backend.file_check import BadPages
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.read_only import open_tables
 from etcdpy.storage.backend.structure import TableCheck
 from etcdpy.storage.wal.errors import WAY_OUT
-lazy from etcdpy.operations.offline.stopped_member import StoppedMember
-lazy from etcdpy.server.startup.bootstrap import Layout
-lazy from etcdpy.storage.backend import Reader
 
 # The tables that a check of the keys reads, apart from the checksums, which earlier releases do not have.
 NEEDED_TABLES: Final = frozenset(

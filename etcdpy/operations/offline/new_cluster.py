@@ -7,20 +7,17 @@ change per member. The Raft snapshot and the database are at the index of the la
 from collections.abc import Iterable
 
 from etcdpy.operations.offline.data_directory import create_log, finish_log, record_origin, resolve_layout
-from etcdpy.operations.offline.database import Position, write_database
+from etcdpy.operations.offline.database import Contents, Position, write_database
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfState, HardState, Snapshot
 from etcdpy.server.core.member import Identity
 from etcdpy.server.core.origin import UNBUMPED_KEY
-from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, first_entries
-from etcdpy.state.cluster.bootstrap import check_advertised_urls, new_cluster
+from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, Layout, first_entries
+from etcdpy.state.cluster.bootstrap import Cluster, check_advertised_urls, new_cluster
 from etcdpy.state.cluster.urls import parse_initial_cluster, parse_urls
 from etcdpy.state.cluster.v2_format import ClusterState, dump_store
 lazy from etcdpy.api.peer.initial_cluster import resolve_url
 lazy from etcdpy.operations.invocation.options import Options
-lazy from etcdpy.operations.offline.database import Contents
-lazy from etcdpy.server.startup.bootstrap import Layout
-lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 
 def read_member_flags(options: Options) -> tuple[Cluster, Layout]:

@@ -15,14 +15,12 @@ from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
 from etcdpy.server.base.extension import Extension
 from etcdpy.server.report.backup_settings import ORIGIN_KEY, PLACE_KEY, SETTINGS_KEY, Origin
 from etcdpy.server.snapshots import database, describe
-from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY
+from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY, Layout
 from etcdpy.state.cluster.member import decode_member
 from etcdpy.state.mvcc.records import main_of
-from etcdpy.storage.backend import Bucket
-lazy from etcdpy.server.startup.bootstrap import Layout
+from etcdpy.storage.backend import Backend, Bucket
 lazy from etcdpy.state.cluster.bootstrap import Cluster
 lazy from etcdpy.state.mvcc.key_index import Row
-lazy from etcdpy.storage.backend import Backend
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from etcdpy.operations.backup.catalog import time_text
+from etcdpy.operations.backup.catalog import Catalog, time_text
 from etcdpy.operations.backup.comparison import Accounts, account_changes
 from etcdpy.operations.backup.errors import BackupError, StoreError
 from etcdpy.operations.backup.format import recorded_retention_s
@@ -15,7 +15,6 @@ from etcdpy.operations.offline.revision_bump import default_bump
 from etcdpy.server.report.backup_settings import ORIGIN_KEY, SETTINGS_KEY, Origin, Settings
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import BackendError, Bucket
-lazy from etcdpy.operations.backup.catalog import Catalog
 lazy from etcdpy.operations.backup.replay import Replay
 lazy from etcdpy.operations.offline.database import Contents
 

@@ -20,10 +20,10 @@ from etcdpy.raft.messages import Entry, EntryType, HardState
 from etcdpy.server.apply.old_requests import EXTENSION
 from etcdpy.server.apply.requests import decode_entry
 from etcdpy.server.core.member import Identity
-from etcdpy.server.startup.bootstrap import restored_snapshot
+from etcdpy.server.startup.bootstrap import Layout, restored_snapshot
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.membership import Membership, MembershipError
-from etcdpy.state.cluster.v2_format import load_store
+from etcdpy.state.cluster.v2_format import ClusterState, load_store
 from etcdpy.state.cluster.version import BadVersion
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
@@ -32,8 +32,6 @@ from etcdpy.storage.wal.segment import list_segments, select_segments
 from etcdpy.storage.wal.snapshot_files import read_snapshot
 lazy from etcdpy.proto.raft_pb2 import Entry as WireEntry
 lazy from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
-lazy from etcdpy.server.startup.bootstrap import Layout
-lazy from etcdpy.state.cluster.v2_format import ClusterState
 
 
 @dataclass(slots=True)

@@ -6,17 +6,15 @@ from itertools import chain
 from typing import Final
 
 from etcdpy.operations.offline.stopped_member import MemoryBuckets
-from etcdpy.operations.salvage.report import quoted
+from etcdpy.operations.salvage.report import SalvageReport, quoted
 from etcdpy.proto.auth_pb2 import Permission, Role, User, UserAddOptions
 from etcdpy.state.auth import AuthError, AuthStore
 from etcdpy.state.auth.store import ENABLED_KEY, FIRST_REVISION, REVISION_KEY, ROOT
 from etcdpy.state.auth.tokens import NoTokens
-from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend import Backend, Bucket
 lazy from etcdpy.operations.offline.new_member import MemberData
 lazy from etcdpy.operations.salvage.log import Log
-lazy from etcdpy.operations.salvage.report import SalvageReport
 lazy from etcdpy.operations.salvage.small import SmallTable
-lazy from etcdpy.storage.backend import Backend
 
 BUCKETS: Final = (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES)
 _ROOT: Final = ROOT.encode()

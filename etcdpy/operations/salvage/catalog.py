@@ -7,14 +7,13 @@ continues it.
 
 from dataclasses import dataclass
 
-from etcdpy.operations.salvage.log import LAST
+from etcdpy.operations.salvage.log import LAST, Log
 from etcdpy.operations.salvage.shapes import fits
 from etcdpy.storage.backend import NAMES, Bucket
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TABLE_NAMES, TERM
 from etcdpy.storage.backend.checksums import digest_of
 from etcdpy.storage.backend.page_format import MAGIC, TABLE, Meta
 from etcdpy.storage.backend.seal import SEAL_NAME, Seal, stored_seal
-lazy from etcdpy.operations.salvage.log import Log
 lazy from etcdpy.operations.salvage.pages import Pages
 
 

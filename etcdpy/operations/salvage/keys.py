@@ -13,9 +13,9 @@ lazy from sqlite3 import Connection
 from google_crc32c import value as crc_of
 
 from etcdpy.operations.invocation.errors import CommandError
-from etcdpy.operations.salvage.log import LAST, operations_of
-from etcdpy.operations.salvage.pages import END
-from etcdpy.operations.salvage.report import Fate
+from etcdpy.operations.salvage.log import LAST, Log, operations_of
+from etcdpy.operations.salvage.pages import END, Node
+from etcdpy.operations.salvage.report import Fate, SalvageReport
 from etcdpy.operations.salvage.shapes import fits, is_revision, parse
 from etcdpy.operations.salvage.unverified import check_unverified
 from etcdpy.proto.kv_pb2 import KeyValue
@@ -25,9 +25,6 @@ from etcdpy.state.mvcc.key_index import decode_live_entry, describes, record_key
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, is_tombstone, main_of
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.long_keys import CHUNK
-lazy from etcdpy.operations.salvage.log import Log
-lazy from etcdpy.operations.salvage.pages import Node
-lazy from etcdpy.operations.salvage.report import SalvageReport
 lazy from etcdpy.operations.salvage.tables import Tables
 
 # No primary key is the row's own key alone, because a flipped bit can give two rows the same key.

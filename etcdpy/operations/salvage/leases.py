@@ -2,12 +2,11 @@
 
 from typing import Final
 
-from etcdpy.operations.salvage.report import Fate
+from etcdpy.operations.salvage.report import Fate, SalvageReport
 from etcdpy.proto.lease_pb2 import Lease
 from etcdpy.state.lease.lessor import TTL_MAX_S
 lazy from etcdpy.operations.salvage.keys import Keys
 lazy from etcdpy.operations.salvage.log import Log
-lazy from etcdpy.operations.salvage.report import SalvageReport
 lazy from etcdpy.operations.salvage.small import SmallTable
 
 # The TTL of a lost lease. Its owner has time to renew it, and a lock without an owner is not held for ever.

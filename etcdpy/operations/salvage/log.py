@@ -21,12 +21,11 @@ from etcdpy.proto import raft_pb2, wal_pb2
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedTxn, Operation, nested_txns
 from etcdpy.server.apply.requests import decode_entry
-from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
+from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, Layout
 from etcdpy.storage import wal
 from etcdpy.storage.wal.record import FIELD_BYTES, BadRecord, RecordKind, read_head, read_length, read_sizes
 from etcdpy.storage.wal.replacements import Replacements
 from etcdpy.storage.wal.segment import list_segments
-lazy from etcdpy.server.startup.bootstrap import Layout
 lazy from etcdpy.state.auth import AuthInfo
 
 LAST: Final = (1 << 62) - 1

@@ -7,10 +7,9 @@ deletions have their original outcome. The table `placeholders`, which `keys` fi
 from typing import Final
 lazy from sqlite3 import Connection
 
-from etcdpy.operations.salvage.report import Fate
+from etcdpy.operations.salvage.report import Fate, SalvageReport
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc.index_scan import range_bound
-lazy from etcdpy.operations.salvage.report import SalvageReport
 lazy from etcdpy.server.core.state import State
 
 _KEYS_PER_FLUSH: Final = 64

@@ -15,9 +15,9 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.operations.backup.applying import Replayer, apply_entries
 from etcdpy.operations.offline.stopped_member import to_entry
-from etcdpy.operations.salvage.log import operations_of, request_of
+from etcdpy.operations.salvage.log import Log, operations_of, request_of
 from etcdpy.operations.salvage.placeholders import Placeholders
-from etcdpy.operations.salvage.report import Fate
+from etcdpy.operations.salvage.report import Fate, SalvageReport
 from etcdpy.proto.wire.kv_requests import (
     TARGET_VALUE,
     DecodedPut,
@@ -32,8 +32,6 @@ from etcdpy.state.auth.store import ROOT
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
 lazy from etcdpy.operations.salvage.accounts import Accounts
-lazy from etcdpy.operations.salvage.log import Log
-lazy from etcdpy.operations.salvage.report import SalvageReport
 lazy from etcdpy.proto.raft_pb2 import Entry as WireEntry
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.state.auth import AuthInfo

@@ -8,12 +8,11 @@ from typing import Final
 from google_crc32c import extend
 
 from etcdpy.operations.salvage.shapes import fits
-from etcdpy.storage.backend import NAMES
+from etcdpy.storage.backend import NAMES, Bucket
 from etcdpy.storage.backend.checksums import digest_of, row_sum
 lazy from etcdpy.operations.salvage.pages import Node
 lazy from etcdpy.operations.salvage.report import SalvageReport
 lazy from etcdpy.operations.salvage.tables import Tables
-lazy from etcdpy.storage.backend import Bucket
 
 # Each bit that is tried matches by chance once in four billion, so larger tables are not corrected.
 _CORRECTED_BYTES_MAX: Final = 128 << 10

@@ -13,14 +13,13 @@ from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.offline.database import REVISION_MAX, require_exists
 from etcdpy.operations.offline.new_member import MemberData, alarm_warnings, data_of
 from etcdpy.operations.offline.revision_bump import SUGGESTED_BUMP
-from etcdpy.operations.salvage.rebuild import rebuilt
+from etcdpy.operations.salvage.rebuild import Rebuilt, rebuilt
 from etcdpy.operations.salvage.report import Result, write_json, write_text
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
 from etcdpy.state.auth import passwords
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
 lazy from etcdpy.operations.invocation.options import Options
-lazy from etcdpy.operations.salvage.rebuild import Rebuilt
 lazy from etcdpy.server.startup.bootstrap import Layout
 
 WRITERS: Final = {"simple": write_text, "json": write_json}

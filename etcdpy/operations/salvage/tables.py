@@ -11,7 +11,7 @@ from hashlib import blake2b
 from typing import Final
 lazy from sqlite3 import Connection
 
-from etcdpy.operations.salvage.pages import END, Gaps, Node
+from etcdpy.operations.salvage.pages import END, Gaps, Node, Pages
 from etcdpy.operations.salvage.shapes import fits, owner_of
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import NAMES, Bucket
@@ -19,7 +19,6 @@ from etcdpy.storage.backend.buckets import TAILS_NAME
 from etcdpy.storage.backend.long_keys import CHUNK, DIGEST_BYTES
 from etcdpy.storage.backend.page_format import NO_PAGE
 lazy from etcdpy.operations.salvage.catalog import Catalog
-lazy from etcdpy.operations.salvage.pages import Pages
 
 _UNUSED: Final = (Bucket.HISTORY, Bucket.ATTACHMENTS, Bucket.COUNTS)
 

@@ -8,12 +8,11 @@ from typing import Any, Final
 lazy from sqlite3 import Connection
 
 from etcdpy.operations.salvage.log import operations_of
-from etcdpy.operations.salvage.report import Fate
+from etcdpy.operations.salvage.report import Fate, SalvageReport
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut
 from etcdpy.state.mvcc.index_scan import range_bound
 lazy from etcdpy.operations.salvage.keys import Keys
-lazy from etcdpy.operations.salvage.report import SalvageReport
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.state.auth import AuthInfo
 

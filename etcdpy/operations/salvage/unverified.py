@@ -11,10 +11,9 @@ lazy from sqlite3 import Connection
 from google_crc32c import value as crc_of
 
 from etcdpy.operations.salvage.log import operations_of
-from etcdpy.operations.salvage.report import Fate
+from etcdpy.operations.salvage.report import Fate, SalvageReport
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedPut
-lazy from etcdpy.operations.salvage.report import SalvageReport
 lazy from etcdpy.state.auth import AuthInfo
 
 _ZEROED_SECTOR: Final = bytes(512)

@@ -8,9 +8,8 @@ has to apply it. The decoder is not recursive, so deep nesting cannot exhaust th
 from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
-lazy from google.protobuf.message import Message
 
 from etcdpy.proto.names import decode_name
 from etcdpy.proto.rpc_pb2 import RequestOp, TxnRequest

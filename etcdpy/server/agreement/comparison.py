@@ -24,9 +24,8 @@ from etcdpy.server.agreement.peer import Gathering, Peer
 from etcdpy.server.agreement.standing import Standing
 from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.agreement.trail import Trail
-from etcdpy.server.base.comparison_messages import Answer, DataReport, Found, Question, Span
+from etcdpy.server.base.comparison_messages import Answer, DataReport, Found, Mark, Question, Span, Sums
 lazy from etcdpy.server.agreement.hashes import ComputeHash
-lazy from etcdpy.server.base.comparison_messages import Mark, Sums
 lazy from etcdpy.server.base.peers import Peers
 lazy from etcdpy.server.base.platform import Platform
 lazy from etcdpy.server.core.member import Member

@@ -3,8 +3,7 @@
 from dataclasses import dataclass
 
 from etcdpy.server.agreement.disagreement import Difference
-from etcdpy.server.agreement.votes import explains, is_confirmed
-lazy from etcdpy.server.agreement.votes import Evidence
+from etcdpy.server.agreement.votes import Evidence, explains, is_confirmed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

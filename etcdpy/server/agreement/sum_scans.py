@@ -11,15 +11,13 @@ from typing import TYPE_CHECKING, Final
 
 from google_crc32c import extend
 
-from etcdpy.server.base.comparison_messages import Sums
+from etcdpy.server.base.comparison_messages import Span, Sums
 from etcdpy.state.mvcc.hash import joined
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, main_of
-from etcdpy.storage.backend import READ_ERRORS, Bucket
-lazy from etcdpy.server.base.comparison_messages import Span
+from etcdpy.storage.backend import READ_ERRORS, BackendError, Bucket
 lazy from etcdpy.server.base.platform import Timer
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.state.mvcc import Store
-lazy from etcdpy.storage.backend import BackendError
 
 if TYPE_CHECKING:
     Done = Callable[[Sums | None], None]

@@ -5,8 +5,7 @@ from dataclasses import dataclass
 from itertools import combinations
 from typing import TYPE_CHECKING, NamedTuple
 
-from etcdpy.server.base.comparison_messages import Found
-lazy from etcdpy.server.base.comparison_messages import DataReport
+from etcdpy.server.base.comparison_messages import DataReport, Found
 lazy from etcdpy.state.mvcc.errors import Finding
 
 if TYPE_CHECKING:

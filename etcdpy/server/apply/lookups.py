@@ -2,11 +2,10 @@
 
 from typing import Final
 
-from etcdpy.proto.wire.kv_requests import TARGET_VALUE, DecodedDelete, DecodedPut, DecodedRange
+from etcdpy.proto.wire.kv_requests import TARGET_VALUE, DecodedDelete, DecodedPut, DecodedRange, Operation
 from etcdpy.server.apply.requests import decode_entry
 from etcdpy.state.mvcc.key_lookups import KeyLookups
 lazy from etcdpy.proto.rpc_pb2 import RangeRequest
-lazy from etcdpy.proto.wire.kv_requests import Operation
 
 # A Txn may have 100,000 operations, and converting them all would keep the event loop waiting for the GIL.
 OPERATIONS_MAX: Final = 4096

@@ -7,8 +7,7 @@ Requests that set member attributes or the cluster version are converted to the 
 others are handled by the extension (`server.base.extension`).
 """
 
-from google.protobuf.message import DecodeError
-lazy from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.proto.membership_pb2 import ClusterMemberAttrSetRequest, ClusterVersionSetRequest

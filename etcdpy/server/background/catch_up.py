@@ -7,12 +7,11 @@ If the WAL does not have the entries either, the follower gets a snapshot.
 from collections.abc import Callable
 
 from etcdpy.raft import codec as raft_codec
-from etcdpy.storage.wal import EntryUnavailable
+from etcdpy.storage.wal import EntryReader, EntryUnavailable
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.raft.raw_node import RawNode
 lazy from etcdpy.server.base.scheduler import Scheduler
 lazy from etcdpy.server.disk.log_writer import RaftStorage
-lazy from etcdpy.storage.wal import EntryReader
 
 
 class _Follower:

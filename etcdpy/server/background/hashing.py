@@ -6,10 +6,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.server.base.errors import DataLoss, ServerError, Stopped, TooManyRequests
 from etcdpy.server.repair.damage_guard import DamageGuard
-from etcdpy.state.mvcc import HashAllJob, MvccError
+from etcdpy.state.mvcc import HashAllJob, HashJob, HashKV, MvccError, Store
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 lazy from etcdpy.server.core.member import Member
-lazy from etcdpy.state.mvcc import HashJob, HashKV, Store
 
 if TYPE_CHECKING:
     Done = Callable[[Any, Exception | None], None]

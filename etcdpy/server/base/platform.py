@@ -19,10 +19,9 @@ from etcdpy.raft.config import MIB
 from etcdpy.server.base.extension import Extension
 from etcdpy.state.lease.lessor import CHECKPOINT_INTERVAL_S
 from etcdpy.storage import wal
-from etcdpy.storage.backend.volume import volume_of
+from etcdpy.storage.backend.volume import Volume, volume_of
 lazy from etcdpy.storage.backend import Backend
 lazy from etcdpy.storage.backend.metrics import BackendMetrics
-lazy from etcdpy.storage.backend.volume import Volume
 
 if TYPE_CHECKING:
     from etcdpy.server.base.scheduler import Scheduler

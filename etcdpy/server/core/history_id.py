@@ -18,11 +18,10 @@ from collections.abc import Callable, Collection, Iterable
 lazy from pathlib import Path
 
 from etcdpy.foundation.advice import REPLACE_OTHERS, fit_to_place
-from etcdpy.raft.messages import EntryType
+from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.core.origin import NO_ORIGIN, ORIGIN_NAME, UNKNOWN_LINEAGE, Lineage
 from etcdpy.server.core.stored_id import StoredId
 lazy from etcdpy.config.logs.logger import Logger
-lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.storage import wal
 
 HISTORY_ID_NAME = "history"

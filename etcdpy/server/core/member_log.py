@@ -4,9 +4,8 @@ They are in a separate module because `Member` is compiled. The logger finds its
 the call stack, where compiled functions do not appear.
 """
 
-from etcdpy.config.logs.logger import error_text
+from etcdpy.config.logs.logger import Logger, error_text
 from etcdpy.foundation.durations import duration_text
-lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.raft.messages import SoftState
 lazy from etcdpy.state.mvcc.errors import Finding
 

@@ -20,7 +20,16 @@ from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import RECOVER_LAST_COPY, SEE_RECOVERY, fit_to_place
 from etcdpy.proto.wire.key_values import key_of
-from etcdpy.proto.wire.kv_requests import TARGET_VALUE, DecodedTxn, keys_read, nested_txns, ranges_read
+from etcdpy.proto.wire.kv_requests import (
+    TARGET_VALUE,
+    DecodedTxn,
+    KeyRange,
+    KeyRead,
+    Operation,
+    keys_read,
+    nested_txns,
+    ranges_read,
+)
 from etcdpy.server.apply.compares import RangeCompares
 from etcdpy.server.base.damage import Phase
 from etcdpy.server.base.errors import Damaged, DataLoss, FlushStalled, Outvoted, Undecided, UnreadableResponse
@@ -28,13 +37,11 @@ from etcdpy.state.mvcc.errors import Compacted, Finding
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_index import BAD_ENTRY, entry_at
 from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
-from etcdpy.storage.backend import READ_ERRORS, Bucket, DamagedRecord
+from etcdpy.storage.backend import READ_ERRORS, Backend, Bucket, DamagedRecord
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
-lazy from etcdpy.proto.wire.kv_requests import KeyRange, KeyRead, Operation
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.state.mvcc import Store
-lazy from etcdpy.storage.backend import Backend
 
 if TYPE_CHECKING:
     Checked = Callable[[Exception | None], None]

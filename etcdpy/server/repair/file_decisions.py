@@ -4,8 +4,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
-from etcdpy.server.agreement.votes import are_agreeing_quorum
-lazy from etcdpy.server.agreement.votes import Evidence
+from etcdpy.server.agreement.votes import Evidence, are_agreeing_quorum
 
 # The old file is kept while this much is free besides the room for a copy of the database.
 FREE_BYTES_MIN: Final = 1 << 30

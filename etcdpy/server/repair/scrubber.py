@@ -6,16 +6,13 @@ from functools import partial
 from typing import Final
 
 from etcdpy.state.mvcc.errors import FINDINGS_MAX, Finding
-from etcdpy.state.mvcc.scrub import CrossCheck, check_small_buckets
-from etcdpy.storage.backend import BackendCorrupt
+from etcdpy.state.mvcc.scrub import CrossCheck, Steps, check_small_buckets
+from etcdpy.storage.backend import Backend, BackendCorrupt
 from etcdpy.storage.backend.errors import READ_ERRORS
-from etcdpy.storage.backend.fetching import Queue
+from etcdpy.storage.backend.fetching import Lookups, Queue
 from etcdpy.storage.backend.lookups import fetch_small_buckets
 lazy from etcdpy.server.base.platform import Platform
 lazy from etcdpy.server.core.member import Member
-lazy from etcdpy.state.mvcc.scrub import Steps
-lazy from etcdpy.storage.backend import Backend
-lazy from etcdpy.storage.backend.fetching import Lookups
 
 # The delay of a pass after a start, or after the database was replaced.
 START_DELAY_S: Final = 1.0

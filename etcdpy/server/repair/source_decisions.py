@@ -9,11 +9,10 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from etcdpy.server.agreement.votes import may_be_replaced_by
+from etcdpy.server.agreement.votes import Evidence, may_be_replaced_by
 from etcdpy.server.base.damage import Health
 from etcdpy.server.repair import obstacles
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
-lazy from etcdpy.server.agreement.votes import Evidence
 lazy from etcdpy.server.repair.obstacles import Obstacle
 
 # How long clients are sent away while the only healthy members are behind. Usually they catch up at once.

@@ -8,12 +8,10 @@ from collections.abc import Container, Iterator
 from struct import Struct
 from typing import Final, NamedTuple
 
-from etcdpy.foundation.metrics import labels
+from etcdpy.foundation.metrics import Family, labels
 from etcdpy.server.report.metric_names import family
-from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend import Backend, Bucket
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.foundation.metrics import Family
-lazy from etcdpy.storage.backend import Backend
 
 PLACE_KEY: Final = b"backup_place"  # see `backup.archiver.notes`
 ORIGIN_KEY: Final = b"backup_origin"

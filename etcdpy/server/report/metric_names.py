@@ -3,8 +3,7 @@
 Most `etcdpy_backup_` metrics exist only with `--backup-url`.
 """
 
-from etcdpy.foundation.metrics import Family
-lazy from etcdpy.foundation.metrics import Histogram
+from etcdpy.foundation.metrics import Family, Histogram
 
 COUNTERS = {
     "etcd_debugging_lease_granted_total": "The total number of granted leases.",

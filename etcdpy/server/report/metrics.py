@@ -12,13 +12,12 @@ from etcdpy.config.feature_gates import GATES, STAGES, enabled_stages
 from etcdpy.config.logs.line_queue import dropped_lines
 from etcdpy.config.shared_flags import reported_values
 from etcdpy.foundation.deployment import own_deployment_label
-from etcdpy.foundation.metrics import Histogram, doubling, labels
+from etcdpy.foundation.metrics import Family, Histogram, doubling, labels
 from etcdpy.proto.version import ETCD_VERSION, __version__
 from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.report.container import has_container_network
 from etcdpy.server.report.metric_names import family, single, times
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.foundation.metrics import Family
 lazy from etcdpy.server.background.tasks import BackgroundTasks
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.server.disk.log_writer import RaftStorage

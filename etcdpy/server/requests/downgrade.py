@@ -17,9 +17,8 @@ from etcdpy.server.base.errors import (
     ServerError,
     WrongDowngradeVersionFormat,
 )
-from etcdpy.server.base.proposals import Result, on_success
+from etcdpy.server.base.proposals import Done, Result, on_success
 from etcdpy.state.cluster.version import BadVersion, Version
-lazy from etcdpy.server.base.proposals import Done
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.state.cluster.membership import Membership
 

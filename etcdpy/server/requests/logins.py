@@ -19,12 +19,11 @@ from typing import Any, Protocol
 from etcdpy.foundation.addresses import host_of
 from etcdpy.foundation.text_input import BOM
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
-from etcdpy.server.base.proposals import Result, on_success
+from etcdpy.server.base.proposals import Done, Result, on_success
 from etcdpy.server.requests.caller_queue import CallerQueue
 from etcdpy.state.auth import AuthError, AuthFailed, passwords
 lazy from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.server.base.platform import Worker
-lazy from etcdpy.server.base.proposals import Done
 lazy from etcdpy.server.core.member import Member
 
 

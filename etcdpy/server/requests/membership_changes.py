@@ -23,13 +23,12 @@ from etcdpy.server.base.errors import (
     Stopped,
     Unhealthy,
 )
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.base.proposals import Done, Proposer, Result
 from etcdpy.state.cluster.bootstrap import new_member
 from etcdpy.state.cluster.member import ChangeContext, MemberRecord, encode_context
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner, MembershipError, quorum
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
 lazy from etcdpy.server.base.peers import Connections
-lazy from etcdpy.server.base.proposals import Done, Proposer
 lazy from etcdpy.server.core.member import Member
 
 if TYPE_CHECKING:

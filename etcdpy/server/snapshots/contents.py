@@ -4,15 +4,12 @@ import json
 from collections.abc import Iterator
 from typing import Protocol, cast
 
-from etcdpy.raft.messages import Snapshot
-from etcdpy.state.cluster.membership import Membership
+from etcdpy.raft.messages import ConfState, Snapshot
+from etcdpy.state.cluster.membership import BucketWriter, Membership
 from etcdpy.state.cluster.version import Version
-from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket
-lazy from etcdpy.raft.messages import ConfState
+from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket, Reader
 lazy from etcdpy.server.base.extension import Extension
-lazy from etcdpy.state.cluster.membership import BucketWriter
 lazy from etcdpy.storage import bolt
-lazy from etcdpy.storage.backend import Reader
 lazy from etcdpy.storage.backend.long_keys import Row
 
 CONSISTENT_INDEX = b"consistent_index"

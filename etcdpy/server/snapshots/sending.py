@@ -10,13 +10,12 @@ from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.snapshots.contents import describe
 from etcdpy.server.snapshots.paused_compaction import IDLE_S_MAX, PausedCompaction
 from etcdpy.server.snapshots.stream import CopiedRows, OpenSnapshot, SnapshotAborted, SnapshotReader
-from etcdpy.storage.backend import READ_ERRORS
+from etcdpy.storage.backend import READ_ERRORS, BackendError
 from etcdpy.storage.bolt.errors import KeyTooLong
 lazy from etcdpy.raft.messages import Snapshot
 lazy from etcdpy.server.apply.steps import Steps
 lazy from etcdpy.server.base.platform import Timer, Worker
 lazy from etcdpy.server.core.member import Member
-lazy from etcdpy.storage.backend import BackendError
 
 if TYPE_CHECKING:
     Done = Callable[[SnapshotReader | None, Exception | None], None]

@@ -15,14 +15,13 @@ from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, READ_ERRORS, Bucket
 from etcdpy.storage.backend.budget import StepBudget
-from etcdpy.storage.backend.outlines import read_outlines
+from etcdpy.storage.backend.outlines import Outline, read_outlines
 from etcdpy.storage.backend.reader import AFTER
 lazy from etcdpy.raft.messages import Snapshot
 lazy from etcdpy.server.apply.steps import Steps
 lazy from etcdpy.server.repair.damage_guard import Guard
 lazy from etcdpy.state.mvcc import Store
 lazy from etcdpy.storage.backend.long_keys import Row
-lazy from etcdpy.storage.backend.outlines import Outline
 
 # Approximate bytes of values read per step. Each reader buffers this much until the receiver consumes it.
 STEP_BYTES = 256 * 1024

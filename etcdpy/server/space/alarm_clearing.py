@@ -3,18 +3,14 @@
 from collections.abc import Mapping
 
 from etcdpy.server.apply.alarms import NOSPACE, name_of
-from etcdpy.server.base.space_report import ROOM_SHARE, has_room
-from etcdpy.server.space.actions import Action
-from etcdpy.server.space.own_alarm import Cause
-from etcdpy.server.space.volumes import RESUME_BYTES_MIN
+from etcdpy.server.base.space_report import ROOM_SHARE, SpaceReport, has_room
+from etcdpy.server.space.actions import Action, Actions
+from etcdpy.server.space.own_alarm import Cause, OwnAlarm
+from etcdpy.server.space.volumes import RESUME_BYTES_MIN, VolumeMonitor
 lazy from etcdpy.server.base.peers import PeerRequests
 lazy from etcdpy.server.base.proposals import Result
-lazy from etcdpy.server.base.space_report import SpaceReport
 lazy from etcdpy.server.core.member import Member
-lazy from etcdpy.server.space.actions import Actions
 lazy from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
-lazy from etcdpy.server.space.own_alarm import OwnAlarm
-lazy from etcdpy.server.space.volumes import VolumeMonitor
 
 COMMAND = "etcdpyctl alarm disarm"
 # How long the data must stay within the quota before the alarm is cleared. There are two reasons to wait.

@@ -13,17 +13,15 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.base.space_report import has_room
-from etcdpy.server.space.actions import Action
+from etcdpy.server.space.actions import Action, Actions
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
-from etcdpy.storage.backend import READ_ERRORS, Bucket
+from etcdpy.storage.backend import READ_ERRORS, BackendError, Bucket
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.reader import AFTER
 from etcdpy.storage.backend.tally import record_bytes
 lazy from etcdpy.server.base.proposals import Result
 lazy from etcdpy.server.core.member import Member
-lazy from etcdpy.server.space.actions import Actions
 lazy from etcdpy.state.mvcc import Store
-lazy from etcdpy.storage.backend import BackendError
 
 # Fractions of the quota at which a compaction starts. The leader compacts if the data will reach
 # `START_SHARE` within `AHEAD_S`. Followers use a higher threshold, as a fallback: the leader may be a Go

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from etcdpy.server.base.space_report import SpaceReport
-from etcdpy.server.space.actions import Actions
+from etcdpy.server.space.actions import Action, Actions
 from etcdpy.server.space.alarm_clearing import AlarmClearing
 from etcdpy.server.space.allowance import AccountAllowance
 from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
@@ -15,7 +15,6 @@ lazy from etcdpy.server.base.platform import Platform
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.server.disk.log_writer import RaftStorage
 lazy from etcdpy.server.snapshots.sending import SnapshotTransfers
-lazy from etcdpy.server.space.actions import Action
 
 # While space is ample, the volumes are measured only after this time, or this growth of the log.
 QUIET_MEASURE_S = 1.0

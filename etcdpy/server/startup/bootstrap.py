@@ -36,7 +36,7 @@ from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import Quota
 from etcdpy.server.base.damage import Damage
 from etcdpy.server.base.errors import Outvoted
-from etcdpy.server.base.platform import DEFAULT_LIMITS
+from etcdpy.server.base.platform import DEFAULT_LIMITS, Databases, Limits, Platform, StatePlatform
 from etcdpy.server.core import member_log
 from etcdpy.server.core.history_id import HISTORY_ID_NAME, HistoryId, is_request
 from etcdpy.server.core.member import Identity
@@ -50,7 +50,7 @@ from etcdpy.server.startup.force_flag import FORCED_NAME, RESTART_CLIENTS, REUSE
 from etcdpy.server.startup.unfinished_recovery import unfinished_recovery
 from etcdpy.state.auth import AuthStore
 from etcdpy.state.cluster.bootstrap import Cluster, initial_conf_changes
-from etcdpy.state.cluster.member import decode_context
+from etcdpy.state.cluster.member import MemberRecord, decode_context
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.cluster.v2_format import ClusterState, dump_store
 from etcdpy.state.cluster.version import Version
@@ -59,16 +59,13 @@ from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.storage import bolt, wal
-from etcdpy.storage.backend import BackendCorrupt, Bucket, explained
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, explained
 from etcdpy.storage.backend.replacement import finish_replacement
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.foundation.systems.shells import SHELL
-lazy from etcdpy.server.base.platform import Databases, Limits, Platform, StatePlatform
 lazy from etcdpy.server.startup.advice import missing_log, way_out
 lazy from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
-lazy from etcdpy.state.cluster.member import MemberRecord
-lazy from etcdpy.storage.backend import Backend
 
 BOOTSTRAP_TERM = 1
 PRIVATE_MODE = 0o700

@@ -14,10 +14,9 @@ from contextlib import suppress
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChange, ConfChangeType, Entry, EntryType, HardState
 from etcdpy.state.cluster.member import ChangeContext, MalformedMember, MemberRecord, encode_context
-from etcdpy.state.cluster.membership import MembershipError
+from etcdpy.state.cluster.membership import Membership, MembershipError
 lazy from etcdpy.proto.raft_pb2 import Entry as WireEntry
 lazy from etcdpy.proto.raft_pb2 import HardState as WireHardState
-lazy from etcdpy.state.cluster.membership import Membership
 
 _ADDS = (ConfChangeType.ADD_NODE, ConfChangeType.ADD_LEARNER_NODE)
 

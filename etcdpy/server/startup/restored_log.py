@@ -11,13 +11,18 @@ lazy from pathlib import Path
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.paths import is_present, list_directory
 from etcdpy.server.core.origin import ORIGIN_NAME
-from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, DataDirectoryError, forget_log, make_directories
+from etcdpy.server.startup.bootstrap import (
+    BOOTSTRAP_TERM,
+    DataDirectoryError,
+    Layout,
+    forget_log,
+    make_directories,
+)
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError
 from etcdpy.storage.backend.errors import explained
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.server.startup.bootstrap import Layout
 lazy from etcdpy.server.startup.databases import DatabaseFiles
 
 

@@ -42,9 +42,8 @@ from etcdpy.state.auth.errors import (
 )
 from etcdpy.state.auth.permission_order import sort_permissions
 from etcdpy.state.auth.ranges import TO_THE_END, KeyRanges, is_valid_range
-from etcdpy.state.auth.tokens import NO_USER, AuthInfo
+from etcdpy.state.auth.tokens import NO_USER, AuthInfo, Session, Tokens
 from etcdpy.storage.backend import Bucket
-lazy from etcdpy.state.auth.tokens import Session, Tokens
 lazy from etcdpy.state.cluster.membership import BucketWriter
 
 ROOT: Final = "root"

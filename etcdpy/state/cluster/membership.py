@@ -20,7 +20,7 @@ from typing import Protocol
 
 from etcdpy.proto.names import printable_name
 from etcdpy.proto.version import ETCD_VERSION
-from etcdpy.raft.messages import ConfChangeType, ConfState
+from etcdpy.raft.messages import ConfChange, ConfChangeType, ConfState
 from etcdpy.state.cluster.ids import format_id, parse_id
 from etcdpy.state.cluster.member import (
     ChangeContext,
@@ -35,7 +35,6 @@ from etcdpy.state.cluster.member import (
 from etcdpy.state.cluster.v2_format import ClusterState
 from etcdpy.state.cluster.version import BadVersion, Version
 from etcdpy.storage.backend import Bucket
-lazy from etcdpy.raft.messages import ConfChange
 
 CLUSTER_VERSION_KEY = b"clusterVersion"
 DOWNGRADE_KEY = b"downgrade"

@@ -13,8 +13,7 @@ from google_crc32c import extend
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.storage.bolt.errors import CorruptFile
-from etcdpy.storage.bolt.writer import measure, stream_pages
-lazy from etcdpy.storage.bolt.writer import Buckets, DatabaseLayout
+from etcdpy.storage.bolt.writer import Buckets, DatabaseLayout, measure, stream_pages
 
 DIGEST_BYTES: Final = 32
 MISSING_DIGEST: Final = "snapshot missing hash but --skip-hash-check=false"  # etcdutl's message

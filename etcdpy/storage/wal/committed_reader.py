@@ -14,9 +14,8 @@ from etcdpy.proto import raft_pb2, wal_pb2
 from etcdpy.storage.wal.entry_reader import EntryReader, EntryUnavailable, Runs, has_record, read_records
 from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader
 from etcdpy.storage.wal.replacements import Replacements
-from etcdpy.storage.wal.segment import contiguous_end, list_segments
+from etcdpy.storage.wal.segment import SegmentName, contiguous_end, list_segments
 lazy from etcdpy.storage.wal.files import Files
-lazy from etcdpy.storage.wal.segment import SegmentName
 
 _RECORDS_MAX = 4096
 

@@ -9,8 +9,7 @@ lazy from pathlib import Path
 
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.storage.wal.errors import UnreadableSegment
-from etcdpy.storage.wal.files import write_all
-lazy from etcdpy.storage.wal.files import Files
+from etcdpy.storage.wal.files import Files, write_all
 
 BLOCK_BYTES: Final = 1 << 18
 

@@ -14,12 +14,11 @@ from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.errors import FAULTS
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.config.logs.logger import Level
+from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.foundation.durations import duration_text
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.router import Router
-lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 
 # The default of --warning-unary-request-duration.

@@ -5,15 +5,13 @@ import json
 import sys
 from collections.abc import Callable, Iterator, Mapping
 
-from etcdpy.config.logs.logger import Level
+from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.config.logs.outputs import BadLogSetting
 from etcdpy.config.sources import hide_secrets
 from etcdpy.foundation.systems.limits import descriptor_limit
-from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.messages import Handler, Request, Response
 from etcdpy.net.http1.responses import JSON, allow_method, error_response
 lazy from etcdpy.api.rpc.http import profiles
-lazy from etcdpy.config.logs.logger import Logger
-lazy from etcdpy.net.http1.messages import Handler, Request
 
 PPROF = "/debug/pprof/"
 PROFILE_SECONDS = 30.0

@@ -21,7 +21,7 @@ lazy from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, message_too_large
 from etcdpy.api.rpc.grpc.request_headers import parse_timeout
-from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.router import Kind, Method, Router
 from etcdpy.api.rpc.http.gateway_call import WHOLE_MESSAGE_COPIES, GatewayCall
 from etcdpy.api.rpc.http.gateway_json import (
     STEP_BYTES,
@@ -36,13 +36,11 @@ from etcdpy.api.rpc.http.gateway_routes import ROUTES
 from etcdpy.api.rpc.http.multiplexed import client_of
 from etcdpy.net.hang_ups import HALF_CLOSED_S, reception, waited_s
 from etcdpy.net.http1.http1_request import Http1Request
-from etcdpy.net.http1.messages import BodyTooLarge, Response
+from etcdpy.net.http1.messages import BodyTooLarge, Request, Response
 from etcdpy.net.http1.responses import JSON
 from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
 from etcdpy.server.base.scheduler import SLICE_S
-lazy from etcdpy.api.rpc.grpc.router import Method, Router
 lazy from etcdpy.api.rpc.http.gateway_websocket import WebSocketCall, browser_token
-lazy from etcdpy.net.http1.messages import Request
 
 PREFIX = "/v3/"
 # The path prefix that etcd used before 3.4. We still serve it.

@@ -6,12 +6,11 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from io import BytesIO
 
-from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need
+from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Client, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
 from etcdpy.api.rpc.grpc.errors import CALLER_CANCELED, CALLER_DEADLINE, Code, RpcError
 from etcdpy.api.rpc.http.gateway_range import RangeJson
 from etcdpy.foundation.collector import drop_tracebacks
-lazy from etcdpy.api.rpc.grpc.backpressure import Client
 lazy from etcdpy.net.http1.messages import Request
 
 # Queued stream messages are batched into one write until they reach this size.

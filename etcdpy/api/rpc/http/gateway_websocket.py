@@ -12,11 +12,10 @@ from typing import Any
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.router import Kind
 from etcdpy.api.rpc.http.gateway_json import JsonSplitter, MalformedJson
-from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.messages import Request, Response
 lazy from etcdpy.api.rpc.http.gateway import Gateway, Route
 lazy from etcdpy.api.rpc.http.gateway_call import GatewayCall
 lazy from etcdpy.net.http1.http1_request import Http1Request
-lazy from etcdpy.net.http1.messages import Request
 lazy from etcdpy.net.http1.websocket import WebSocket
 
 BEARER = "Bearer"

@@ -13,14 +13,13 @@ from typing import TYPE_CHECKING
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.foundation.metrics import Family, labels
-from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.messages import Handler, Request, Response
 from etcdpy.net.http1.responses import allow_method, error_response
 from etcdpy.server.apply.alarms import CORRUPT, name_of
 from etcdpy.server.base.errors import FlushStalled, NoLeader, ServerError
 from etcdpy.state.mvcc import MvccError
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
-lazy from etcdpy.net.http1.messages import Handler, Request
 
 if TYPE_CHECKING:
     Check = Callable[[], Awaitable[str]]

@@ -5,13 +5,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from etcdpy.api.rpc.http.browser_repeats import BrowserRepeats
-from etcdpy.api.rpc.http.gateway import PREFIX
-from etcdpy.net.http1.messages import Response
+from etcdpy.api.rpc.http.gateway import PREFIX, Gateway
+from etcdpy.net.http1.messages import Handler, Request, Response
 from etcdpy.net.http1.responses import clean_path, not_found, redirect
 lazy from etcdpy.api.rpc.http.access import HttpAccess
-lazy from etcdpy.api.rpc.http.gateway import Gateway
 lazy from etcdpy.api.rpc.http.web_pages import WebPages
-lazy from etcdpy.net.http1.messages import Handler, Request
 
 _BROKEN_ESCAPE: Final = re.compile("%(?![0-9A-Fa-f]{2})")
 

@@ -5,8 +5,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.metrics import CONTENT_TYPE, Family, exposition, labels
-from etcdpy.net.http1.messages import Response
-lazy from etcdpy.net.http1.messages import Request
+from etcdpy.net.http1.messages import Request, Response
 
 if TYPE_CHECKING:
     Source = Callable[[], Iterable[Family]]

@@ -1,10 +1,9 @@
 """The `/version` endpoint."""
 
-from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.messages import Handler, Request, Response
 from etcdpy.net.http1.responses import JSON, allow_method
 from etcdpy.server.report.status import versions_json
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
-lazy from etcdpy.net.http1.messages import Handler, Request
 
 
 def version_route(member: MemberView) -> tuple[str, Handler]:

@@ -11,10 +11,9 @@ from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.http.multiplexed import MultiplexedRequest
 from etcdpy.net.http1.messages import Body, head_bytes
 from etcdpy.net.http1.request_heads import escape_non_ascii
-from etcdpy.net.http2 import ErrorCode
+from etcdpy.net.http2 import ErrorCode, RequestHeaders
 lazy from etcdpy.api.rpc.grpc.backpressure import Client
 lazy from etcdpy.api.rpc.port.http2_calls import GrpcConnection
-lazy from etcdpy.net.http2 import RequestHeaders
 
 # Above this many unread body bytes, the stream's window is not replenished until the handler reads them.
 BUFFERED_BYTES = 64 * 1024

@@ -22,7 +22,7 @@ from etcdpy.api.rpc.port.scheme_detection import UndecidedConnection
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
 from etcdpy.foundation.addresses import join_host_port
 from etcdpy.foundation.memory import memory_bytes
-from etcdpy.foundation.periodic import PeriodicActions
+from etcdpy.foundation.periodic import Periodic, PeriodicActions
 from etcdpy.foundation.systems.sockets import limit_unsent
 from etcdpy.net.http1.listening import close_listeners, listen, start_listeners
 from etcdpy.net.http1.server import HttpServer
@@ -35,7 +35,6 @@ lazy from etcdpy.api.rpc.port.tls_handshakes import HandshakeThread
 lazy from etcdpy.api.rpc.port.tls_transport import TlsListener
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.foundation.periodic import Periodic
 lazy from etcdpy.net.revoked_connections import close_revoked
 lazy from etcdpy.state.cluster.urls import Url
 

@@ -11,10 +11,9 @@ from math import inf
 from pathlib import Path
 from typing import Final
 
-from etcdpy.api.rpc.grpc.backpressure import Need
+from etcdpy.api.rpc.grpc.backpressure import Backpressure, Client, Need
 from etcdpy.foundation.metrics import Family, labels
 from etcdpy.proto.overload_pb2 import SlowedClient
-lazy from etcdpy.api.rpc.grpc.backpressure import Backpressure, Client
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.config.logs.logger import Logger
 

@@ -16,11 +16,10 @@ a retry.
 from typing import Final
 
 from etcdpy.api.rpc.grpc.request_headers import percent_encode
-from etcdpy.net.http2 import ErrorCode
+from etcdpy.net.http2 import Engine, ErrorCode
 from etcdpy.proto.unprocessed import UNPROCESSED_TRAILER
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.errors import Unprocessed
-lazy from etcdpy.net.http2 import Engine
 
 # Much longer than a busy client needs to start its retry, and well below the 1 s timeout of a health probe.
 PREFACE_DELAY_S: Final = 0.3

@@ -27,7 +27,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from etcdpy.api.rpc.grpc.permissions import busiest_user
-from etcdpy.api.rpc.grpc.router import Router
+from etcdpy.api.rpc.grpc.router import CallTracing, Method, Router
 from etcdpy.api.rpc.services.auth import Auth
 from etcdpy.api.rpc.services.cluster import Cluster
 from etcdpy.api.rpc.services.election import Election
@@ -43,7 +43,6 @@ from etcdpy.api.rpc.services.top import Top
 from etcdpy.api.rpc.services.usage import Usage
 from etcdpy.api.rpc.services.watch import Watch
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
-lazy from etcdpy.api.rpc.grpc.router import CallTracing, Method
 
 
 def make_router(

@@ -13,6 +13,8 @@ from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.internal_calls import (
     DeletionWait,
+    InternalCall,
+    InternalClient,
     created_at,
     key_of_lease,
     key_prefix,
@@ -33,7 +35,6 @@ from etcdpy.proto.election_pb2 import (
     ResignResponse,
 )
 lazy from etcdpy.api.rpc.grpc.call import Call
-lazy from etcdpy.api.rpc.services.internal_calls import InternalCall, InternalClient
 
 MISSING_LEADER = '"leader" field must be provided'
 NO_LEADER = "election: no leader"

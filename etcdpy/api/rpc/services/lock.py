@@ -12,6 +12,7 @@ from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.internal_calls import (
     DeletionWait,
+    InternalClient,
     created_at,
     key_of_lease,
     key_prefix,
@@ -20,7 +21,6 @@ from etcdpy.api.rpc.services.internal_calls import (
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lock_pb2 import LockRequest, LockResponse, UnlockRequest, UnlockResponse
 lazy from etcdpy.api.rpc.grpc.call import Call
-lazy from etcdpy.api.rpc.services.internal_calls import InternalClient
 
 SESSION_EXPIRED = "mutex: session is expired"
 

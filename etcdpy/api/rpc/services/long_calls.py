@@ -15,11 +15,10 @@ from typing import Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import GATEWAY_MARK, LOGIN_ENDED, token_of
-from etcdpy.api.rpc.grpc.router import CHECKED_STREAMS_MAX, ENDED_STREAMS_MAX, Kind
+from etcdpy.api.rpc.grpc.router import CHECKED_STREAMS_MAX, ENDED_STREAMS_MAX, Kind, Method
 from etcdpy.state.auth import InvalidAuthToken, Login
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
-lazy from etcdpy.api.rpc.grpc.router import Method
 
 STEP_CALLS_MAX: Final = 256
 _WAITING: Final = ("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign")

@@ -4,15 +4,13 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from etcdpy.server.base.errors import Stopped
-from etcdpy.state.mvcc.key_lookups import FIRST_ROWS_MAX
-from etcdpy.storage.backend import BackendClosed
+from etcdpy.state.mvcc.key_lookups import FIRST_ROWS_MAX, KeyLookups
+from etcdpy.storage.backend import BackendClosed, Reader
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.fetching import Queue
 from etcdpy.storage.backend.lookups import FETCHED_BYTES_MAX
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
-lazy from etcdpy.state.mvcc.key_lookups import KeyLookups
-lazy from etcdpy.storage.backend import Reader
 
 
 def fetch_first(member: MemberView, call: Call, lookups: KeyLookups, then: Callable[[], None]) -> bool:

@@ -11,8 +11,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
-lazy from etcdpy.api.rpc.grpc.call import Call
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
 lazy from etcdpy.api.rpc.grpc.errors import RpcError
 
 _MORE: Final = b"\x18\x01"  # RangeResponse.more = 3, true

@@ -9,10 +9,9 @@ from etcdpy.foundation.key_prefixes import prefix_end
 from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest, UsageResponse
 from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.state.auth import PermissionDenied
-from etcdpy.state.auth.store import ROOT
+from etcdpy.state.auth.store import ROOT, Account
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
-lazy from etcdpy.state.auth.store import Account
 lazy from etcdpy.state.usage.sums import check_request
 
 

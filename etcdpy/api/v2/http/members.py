@@ -3,20 +3,17 @@
 import json
 from functools import partial
 
-from etcdpy.api.v2.http.observer import recorded_result
-from etcdpy.net.http1.messages import BodyTooLarge, Response
+from etcdpy.api.v2.http.observer import V2Observer, recorded_result
+from etcdpy.net.http1.messages import BodyTooLarge, Request, Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.proposals import Result, ignore_result
+from etcdpy.server.base.proposals import Done, Result, ignore_result
 from etcdpy.state.auth import UserEmpty
 from etcdpy.state.cluster.ids import parse_id
 from etcdpy.state.cluster.member import go_json
 from etcdpy.state.cluster.membership import MemberExists, MemberNotFound, MemberRemoved, PeerUrlExists
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
-lazy from etcdpy.api.v2.http.observer import V2Observer
-lazy from etcdpy.net.http1.messages import Request
-lazy from etcdpy.server.base.proposals import Done
 lazy from etcdpy.server.requests.membership_changes import MemberChange
 
 PREFIX = "/v2/members"

@@ -1,12 +1,11 @@
 """The `/v2/stats` endpoints: statistics for this member, its store and (on the leader) its followers."""
 
 from etcdpy.api.v2.extension import store_of
-from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.messages import Request, Response
 from etcdpy.net.http1.responses import JSON, method_not_allowed, not_found
 from etcdpy.state.cluster.member import go_json
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.api.v2.raft_statistics import Statistics
-lazy from etcdpy.net.http1.messages import Request
 
 PREFIX = "/v2/stats/"
 

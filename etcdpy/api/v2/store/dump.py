@@ -22,9 +22,8 @@ from etcdpy.api.v2.store.node import Node
 from etcdpy.api.v2.store.requests import KEYS_ROOT
 from etcdpy.api.v2.store.rows import RowWriter, V2Rows
 from etcdpy.state.cluster.member import MalformedMember, go_json, load_object
-from etcdpy.state.cluster.v2_format import MalformedStore, store_json
+from etcdpy.state.cluster.v2_format import ClusterState, MalformedStore, store_json
 lazy from etcdpy.api.v2.store.store import V2Store
-lazy from etcdpy.state.cluster.v2_format import ClusterState
 
 # Lowest index written to a dump. Zero would mean that the store has never been written to.
 INDEX_MIN = 1

@@ -8,8 +8,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from etcdpy.api.v2.store.errors import V2Code, V2Error
-from etcdpy.api.v2.store.events import V2Action
-lazy from etcdpy.api.v2.store.events import V2Event
+from etcdpy.api.v2.store.events import V2Action, V2Event
 
 CAPACITY = 1000
 

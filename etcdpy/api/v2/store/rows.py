@@ -7,12 +7,11 @@ children, and the path length is not limited by the maximum database key size.
 import json
 from collections.abc import Iterator
 
-from etcdpy.api.v2.store.events import MalformedEvent, parse_event
+from etcdpy.api.v2.store.events import MalformedEvent, V2Event, parse_event
 from etcdpy.api.v2.store.node import Node
 from etcdpy.server.base.extension import CorruptExtension
 from etcdpy.state.cluster.member import go_json
 from etcdpy.storage.backend import Bucket
-lazy from etcdpy.api.v2.store.events import V2Event
 lazy from etcdpy.state.cluster.membership import BucketWriter
 
 META_KEY = b"meta"

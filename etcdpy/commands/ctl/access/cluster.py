@@ -12,14 +12,13 @@ from etcdpy.client.errors import TEXT_UNREADABLE, AuthFailed, EtcdError, FailedP
 from etcdpy.client.transport.retry import exceeds_limit
 from etcdpy.commands.ctl.access.accounts import RIGHTS, RIGHTS_NAMES, Accounts, Change, Keys, name_label
 from etcdpy.commands.ctl.access.plan import NoSafeOrder
-from etcdpy.commands.ctl.client import command_errors
+from etcdpy.commands.ctl.client import CommandClient, command_errors
 from etcdpy.net.tls.der import decode_pem
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import ROOT
 lazy from etcdpy.client.settings import Settings
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.net.tls.identity import common_name
 
 if TYPE_CHECKING:

@@ -4,10 +4,9 @@ import json
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.access.accounts import RIGHTS_NAMES
+from etcdpy.commands.ctl.access.accounts import RIGHTS_NAMES, Accounts, Keys
 from etcdpy.commands.ctl.files.output import as_base64, as_text
 from etcdpy.commands.ctl.files.yaml_output import END_MARK, begin_line, yaml_line, yaml_name
-lazy from etcdpy.commands.ctl.access.accounts import Accounts, Keys
 
 BEGIN_MARK: Final = "# etcdpyctl auth dump"
 

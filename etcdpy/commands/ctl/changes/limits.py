@@ -13,11 +13,10 @@ from etcdpy.client.batch_limits import BYTES_MAX, Limits
 from etcdpy.client.errors import EtcdError, PermissionDenied
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport.retry import exceeds_limit
-from etcdpy.commands.ctl.changes.plan import Change, WriteKind, transaction
+from etcdpy.commands.ctl.changes.plan import Change, Plan, WriteKind, transaction
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.settings import Settings
 lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.plan import Plan
 
 # Largest plan (operations and bytes) that is attempted as a single transaction.
 OPERATIONS_MAX: Final = 4096

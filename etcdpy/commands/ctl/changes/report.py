@@ -10,7 +10,7 @@ from typing import ClassVar, Final
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines
 from etcdpy.commands.ctl.changes.foreign_keys import find_key_of_longer_word
-from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
+from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.commands.ctl.changes.revisions import revisions_text
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.flags import ANY_PREFIX
@@ -19,7 +19,6 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.state.usage.labels import hex_label, key_label
 lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.plan import Plan
 lazy from etcdpy.commands.ctl.changes.problems import Problem
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.errors import CommandError

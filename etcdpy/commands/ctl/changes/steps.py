@@ -8,10 +8,10 @@ from dataclasses import replace
 from typing import Final
 
 from etcdpy.client.errors import CompactedError, EtcdError, NoSpace
-from etcdpy.commands.ctl.changes.history import Selection
+from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE, find_limits, find_oversized_change
-from etcdpy.commands.ctl.changes.plan import KeyState
-from etcdpy.commands.ctl.changes.problems import SPACE_ADVICE, find_problems
+from etcdpy.commands.ctl.changes.plan import Change, KeyState, Plan
+from etcdpy.commands.ctl.changes.problems import SPACE_ADVICE, Problem, find_problems
 from etcdpy.commands.ctl.changes.signals import stopping_on_signals
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX, CommandClient, go_error_text, open_quiet_client
@@ -20,10 +20,7 @@ from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, 
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.client.batch_limits import Limits
-lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.plan import Change, Plan
 lazy from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
-lazy from etcdpy.commands.ctl.changes.problems import Problem
 lazy from etcdpy.commands.ctl.changes.report import PlanReport
 lazy from etcdpy.commands.ctl.changes.writer import PlanWriter
 lazy from etcdpy.operations.invocation.options import Options

@@ -12,7 +12,7 @@ from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, open_writing_client
 from etcdpy.commands.ctl.changes.suggestions import revert_command
-from etcdpy.commands.ctl.client import go_error_text
+from etcdpy.commands.ctl.client import CommandClient, go_error_text
 from etcdpy.commands.ctl.edit.draft import Draft
 from etcdpy.commands.ctl.edit.editor import find_editor, recorded_signals, run_editor
 from etcdpy.commands.ctl.files.output import as_text
@@ -26,7 +26,6 @@ from etcdpy.operations.invocation.errors import (
 )
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 

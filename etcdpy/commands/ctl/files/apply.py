@@ -23,7 +23,7 @@ from etcdpy.commands.ctl.changes.steps import (
     write_plan,
 )
 from etcdpy.commands.ctl.changes.writer import PlanWriter
-from etcdpy.commands.ctl.files.file_plan import FilePlan
+from etcdpy.commands.ctl.files.file_plan import FilePlan, FileTarget
 from etcdpy.commands.ctl.files.guards import check_guard_flags, find_objections, record_later_writes
 from etcdpy.commands.ctl.files.prefixes import check_prune
 from etcdpy.commands.ctl.files.report import ApplyReport
@@ -32,7 +32,6 @@ from etcdpy.commands.ctl.range_pages import shared_length
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
 lazy from etcdpy.client.batch_limits import Limits
-lazy from etcdpy.commands.ctl.files.file_plan import FileTarget
 lazy from etcdpy.operations.invocation.options import Options
 
 # The exit code of `--check` if the keys differ from the file.

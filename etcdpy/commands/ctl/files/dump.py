@@ -16,7 +16,7 @@ from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX
 from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
 from etcdpy.commands.ctl.files.key_file import syntax_of
-from etcdpy.commands.ctl.files.output import as_base64, as_text
+from etcdpy.commands.ctl.files.output import Fields, as_base64, as_text
 from etcdpy.commands.ctl.files.prefixes import warn_about_open_end
 from etcdpy.commands.ctl.files.yaml_output import yaml_parts
 from etcdpy.commands.ctl.from_snapshot import open_prefix_reader
@@ -28,7 +28,6 @@ from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.operations.invocation.progress import set_output_format
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.files.output import Fields
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 

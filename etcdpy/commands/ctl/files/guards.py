@@ -8,16 +8,14 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from etcdpy.commands.ctl.changes.history import net_events
-from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
+from etcdpy.commands.ctl.changes.history import History, net_events
+from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.commands.ctl.changes.problems import Problem
 from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.plan import Plan
 lazy from etcdpy.commands.ctl.files.file_plan import FilePlan
 lazy from etcdpy.operations.invocation.options import Options
 

@@ -5,9 +5,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.files.output import as_base64, as_text
+from etcdpy.commands.ctl.files.output import Fields, as_base64, as_text
 from etcdpy.foundation.escaping import HIDDEN
-lazy from etcdpy.commands.ctl.files.output import Fields
 
 _HIDDEN: Final = re.compile(f"[{HIDDEN}]")
 _ENCODER: Final = json.JSONEncoder(ensure_ascii=False)

@@ -8,9 +8,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.files.output import as_base64, as_text
+from etcdpy.commands.ctl.files.output import Fields, as_base64, as_text
 from etcdpy.foundation.escaping import HIDDEN
-lazy from etcdpy.commands.ctl.files.output import Fields
 
 # Truncated YAML is usually valid, so `apply` demands the second mark in a file that has the first. Other
 # readers skip them as comments. The lines of a value are indented, so none can be taken for a mark.

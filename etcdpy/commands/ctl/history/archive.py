@@ -13,7 +13,7 @@ from typing import Final
 from etcdpy.commands.ctl.history.changes import Change, Findings, Gap, NewestChanges
 from etcdpy.commands.ctl.rollback.archive import UNCONFIRMED, require_named
 from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, check_keys
-from etcdpy.operations.backup.catalog import time_text
+from etcdpy.operations.backup.catalog import TimelineCatalog, time_text
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, WrongKeyError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.past import find_lineage, refusing_other_history
@@ -21,7 +21,6 @@ from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.history.cluster import ClusterChanges
 lazy from etcdpy.operations.backup.authors import Author
-lazy from etcdpy.operations.backup.catalog import TimelineCatalog
 lazy from etcdpy.operations.backup.change_replay import (
     ChangeReplay,
     replay_changes,  # requires Unix

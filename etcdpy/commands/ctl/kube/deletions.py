@@ -13,10 +13,9 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from etcdpy.commands.ctl.kube import kinds
-from etcdpy.commands.ctl.kube.objects import read_object
+from etcdpy.commands.ctl.kube.objects import KubeObject, read_object
 from etcdpy.commands.ctl.kube.selection import holders, is_bookkeeping
 lazy from etcdpy.commands.ctl.kube.layout import Place
-lazy from etcdpy.commands.ctl.kube.objects import KubeObject
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # A healthy cluster deletes these all the time.

@@ -6,12 +6,11 @@ from typing import Final
 
 from etcdpy.commands.ctl.kube import kinds
 from etcdpy.commands.ctl.kube.layout import Place
-from etcdpy.commands.ctl.kube.objects import unreadable_text
+from etcdpy.commands.ctl.kube.objects import KubeObject, Owner, unreadable_text
 from etcdpy.commands.ctl.kube.request import custom_kind
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.systems.shells import SHELL
 lazy from etcdpy.commands.ctl.kube.live import Registry
-lazy from etcdpy.commands.ctl.kube.objects import KubeObject, Owner
 
 _RETAIN: Final = '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'
 _VOLUMES_OF_MARKED: Final = (

@@ -8,12 +8,11 @@ from etcdpy.client.errors import CompactedError
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.kube import kinds
 from etcdpy.commands.ctl.kube.decision import Live
-from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, Place
+from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, Layout, Place
 from etcdpy.commands.ctl.kube.objects import KubeObject, encryption_key, helm_record, read_object
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.kube.layout import Layout
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # A compaction restarts the scan.

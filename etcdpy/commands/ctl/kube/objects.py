@@ -13,9 +13,15 @@ from typing import Final, NamedTuple
 
 from etcdpy.commands.ctl.kube import kinds
 from etcdpy.commands.ctl.kube.compression import FRAME_MAGIC, expand
-from etcdpy.commands.ctl.kube.documents import CBOR_MAGIC, PROTOBUF_MAGIC, Document, Malformed, decode_value
+from etcdpy.commands.ctl.kube.documents import (
+    CBOR_MAGIC,
+    PROTOBUF_MAGIC,
+    Document,
+    Field,
+    Malformed,
+    decode_value,
+)
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place, guess_layouts
-lazy from etcdpy.commands.ctl.kube.documents import Field
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # The provider, its version, and the name of the key or of the KMS plugin.

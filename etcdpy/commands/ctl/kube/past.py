@@ -14,7 +14,7 @@ from etcdpy.commands.ctl.kube.compression import FRAME_MAGIC
 from etcdpy.commands.ctl.kube.decision import STILL_TERMINATING, Omission
 from etcdpy.commands.ctl.kube.deletions import Deletion, choose_deletion, find_deletions
 from etcdpy.commands.ctl.kube.kinds import CRDS, NAMESPACES
-from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM
+from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, Place
 from etcdpy.commands.ctl.kube.objects import KubeObject, encryption_key, read_object
 from etcdpy.commands.ctl.kube.remedies import Refusal
 from etcdpy.commands.ctl.kube.reverts import revert_mark, revert_overwrite
@@ -26,7 +26,6 @@ from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.history.changes import Findings
 lazy from etcdpy.commands.ctl.kube.archive import read_archived
-lazy from etcdpy.commands.ctl.kube.layout import Place
 lazy from etcdpy.commands.ctl.kube.live import Registry
 
 KEEP_HISTORY: Final = (

@@ -5,11 +5,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from etcdpy.commands.ctl.kube.kinds import SECRETS
-from etcdpy.commands.ctl.kube.objects import helm_record
+from etcdpy.commands.ctl.kube.objects import KubeObject, helm_record
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.systems.shells import SHELL
 lazy from etcdpy.commands.ctl.kube.layout import Place
-lazy from etcdpy.commands.ctl.kube.objects import KubeObject
 
 
 class Remedy(NamedTuple):

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from etcdpy.commands.commandline.table import columns_text
-from etcdpy.commands.ctl.changes.plan import KeyState
+from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 from etcdpy.commands.ctl.changes.report import PlanReport, count_text
 from etcdpy.commands.ctl.changes.suggestions import source_flags
 from etcdpy.commands.ctl.history.cluster import UNCONFIRMED
@@ -15,7 +15,6 @@ from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.commands.ctl.kube.selection import needs_stop
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import CommandError
-lazy from etcdpy.commands.ctl.changes.plan import Plan
 lazy from etcdpy.commands.ctl.kube.decision import Decision
 lazy from etcdpy.commands.ctl.kube.live import Registry
 lazy from etcdpy.commands.ctl.kube.past import Past

@@ -13,7 +13,7 @@ from etcdpy.commands.ctl.from_snapshot import reading_snapshot
 from etcdpy.commands.ctl.kube.decision import Omission
 from etcdpy.commands.ctl.kube.deletions import Deletion, Group, group_deletions, is_routine
 from etcdpy.commands.ctl.kube.kinds import CLAIMS
-from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM
+from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, Place
 from etcdpy.commands.ctl.kube.objects import read_object
 from etcdpy.commands.ctl.kube.past import Past
 from etcdpy.commands.ctl.kube.search import DeletionSearch
@@ -22,7 +22,6 @@ from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.revisions import Span
 lazy from etcdpy.commands.ctl.history.changes import Findings
-lazy from etcdpy.commands.ctl.kube.layout import Place
 lazy from etcdpy.commands.ctl.kube.live import Registry
 
 

@@ -9,7 +9,7 @@ from typing import Final
 from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, check_keys
 from etcdpy.commands.ctl.rollback.request import Target
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
-from etcdpy.operations.backup.catalog import time_text
+from etcdpy.operations.backup.catalog import TimelineCatalog, time_text
 from etcdpy.operations.backup.errors import BackupError, NotRestorableError, SettingError, WrongKeyError
 from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.store_reader import StoreReader
@@ -18,7 +18,6 @@ from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.invocation.time_flags import certain_revision, read_time
 from etcdpy.operations.past import ArchivedKeys, find_moment, refusing_other_history
 lazy from etcdpy.commands.ctl.changes.history import History, Selection
-lazy from etcdpy.operations.backup.catalog import TimelineCatalog
 lazy from etcdpy.operations.backup.replay import Replay, replayed  # requires Unix
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.kv_pb2 import KeyValue

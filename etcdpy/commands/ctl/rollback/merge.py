@@ -8,8 +8,7 @@ earlier undo gives a key a new revision, and would look like another client's wr
 from collections.abc import Iterable, Iterator
 
 from etcdpy.commands.ctl.changes.history import Cursor, side_by_side
-from etcdpy.commands.ctl.changes.plan import KeyState
-lazy from etcdpy.commands.ctl.changes.plan import Plan
+from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 

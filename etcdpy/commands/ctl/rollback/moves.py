@@ -14,9 +14,9 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import PermissionDenied
 from etcdpy.client.keys import FIRST_KEY
 from etcdpy.client.sync_async import run_sync
-from etcdpy.commands.ctl.changes.history import Selection
+from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.limits import may_be_restricted
-from etcdpy.commands.ctl.changes.plan import KeyState
+from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 from etcdpy.commands.ctl.changes.steps import UNCHANGED
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.history.past_events import PastEvents
@@ -24,8 +24,6 @@ from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.plan import Plan
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 

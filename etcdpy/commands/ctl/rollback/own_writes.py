@@ -10,14 +10,12 @@ from contextlib import closing
 from itertools import groupby
 from operator import itemgetter
 
-from etcdpy.commands.ctl.changes.history import Cursor
-from etcdpy.commands.ctl.changes.plan import KeyState
+from etcdpy.commands.ctl.changes.history import Cursor, History
+from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.rollback.merge import merge_key
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.plan import Plan
 lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
 
 

@@ -3,16 +3,14 @@
 from collections.abc import Iterator, Mapping
 from typing import ClassVar
 
-from etcdpy.commands.ctl.changes.plan import KeyState
+from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
 from etcdpy.commands.ctl.changes.suggestions import cluster_command, source_flags
-from etcdpy.commands.ctl.rollback.request import repeated_flags
+from etcdpy.commands.ctl.rollback.request import Target, repeated_flags
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.plan import Plan
 lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
-lazy from etcdpy.commands.ctl.rollback.request import Target
 
 
 class RollbackReport(PlanReport):

@@ -13,13 +13,12 @@ from etcdpy.commands.ctl.changes.foreign_keys import KubernetesKeys
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import Change, KeyState, WriteKind
 from etcdpy.commands.ctl.rollback.merge import content
-from etcdpy.commands.ctl.transfer.plan import plan_write
+from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan, plan_write
 from etcdpy.commands.ctl.transfer.writer import has_lease_ended
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
 
 # Maximum number of destination keys, the newest first, that `was_moved` examines. Each costs up to two reads.
 EXAMINED_KEYS_MAX: Final = 100

@@ -3,12 +3,10 @@
 from collections.abc import Sequence
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import LeaseNotFound
-from etcdpy.commands.ctl.changes.plan import KeyState
+from etcdpy.client.errors import EtcdError, LeaseNotFound
+from etcdpy.commands.ctl.changes.plan import Change, KeyState
 from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.client.errors import EtcdError
-lazy from etcdpy.commands.ctl.changes.plan import Change
 lazy from etcdpy.commands.ctl.changes.plan_watch import Attempt
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.transfer.plan import TransferPlan

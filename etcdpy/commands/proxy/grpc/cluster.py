@@ -11,7 +11,7 @@ lazy from google.protobuf.message import Message
 from etcdpy.api.rpc.grpc.errors import CALLER_CANCELED, Code, RpcError
 from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA
 from etcdpy.client import AsyncClient, rpcs
-from etcdpy.client.settings import Settings
+from etcdpy.client.settings import Endpoint, Option, Settings
 from etcdpy.client.transport.async_transport import AsyncTransport
 from etcdpy.commands.proxy.grpc.cluster_stream import EMPTY_WATCH, ClusterStream
 from etcdpy.commands.proxy.grpc.rounds import Rounds
@@ -19,7 +19,6 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.request_checks import is_txn_read_only
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.client.errors import EtcdError
-lazy from etcdpy.client.settings import Endpoint, Option
 lazy from etcdpy.client.transport.caller import Caller
 
 # Metadata keys that carry an auth token. A JWT may be sent in `authorization`.

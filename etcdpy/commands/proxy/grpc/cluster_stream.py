@@ -14,10 +14,9 @@ from etcdpy.api.rpc.services.watch_packs import decode_user_label, unpack
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_COMPACTED, CompactedError, EtcdError
 from etcdpy.client.keys import FIRST_KEY
-from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchStream
+from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchState, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.transport.caller import Caller
-lazy from etcdpy.client.watch.stream import WatchState
 lazy from etcdpy.commands.proxy.grpc.rounds import Rounds
 
 # A member does not answer a progress request while a watch lags. After this time, the proxy checks for that.

@@ -12,13 +12,13 @@ from typing import Any, Final
 lazy from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
-from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
-from etcdpy.commands.proxy.grpc.cluster import rpc_error
+from etcdpy.commands.proxy.grpc.cluster import ClusterClient, rpc_error
 from etcdpy.commands.proxy.grpc.read_cache import ReadCache
 from etcdpy.commands.proxy.grpc.read_sizes import (
     ReadSizes,
@@ -31,8 +31,6 @@ from etcdpy.commands.proxy.grpc.read_sizes import (
 from etcdpy.commands.proxy.grpc.renewals import Renewals
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.request_checks import is_txn_read_only
-lazy from etcdpy.api.rpc.grpc.call import Call
-lazy from etcdpy.commands.proxy.grpc.cluster import ClusterClient
 lazy from etcdpy.commands.proxy.grpc.namespace import Namespace
 lazy from etcdpy.commands.proxy.grpc.read_sizes import Read
 

@@ -7,13 +7,12 @@ from typing import Final
 from etcdpy.api.rpc.http.health import health_response
 from etcdpy.client.errors import TEXT_USER_EMPTY, EtcdError, PermissionDenied
 from etcdpy.foundation.metrics import Family
-from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.messages import Handler, Request, Response
 from etcdpy.net.http1.responses import allow_method, error_response
 lazy from etcdpy.client import AsyncClient
 lazy from etcdpy.commands.proxy.grpc.read_cache import ReadCache
 lazy from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 lazy from etcdpy.net.http1.client import HttpClient
-lazy from etcdpy.net.http1.messages import Handler, Request
 
 TIMEOUT_S: Final = 1.0
 WATCH_TIMEOUT_S: Final = 3.0

@@ -20,11 +20,10 @@ from etcdpy.api.rpc.services.lease import PENDING_BYTES_MAX
 from etcdpy.client import rpcs
 from etcdpy.client.errors import DeadlineExceeded, EtcdError
 from etcdpy.client.transport.persistent_stream import PersistentStream
-from etcdpy.commands.proxy.grpc.cluster import TIMEOUT_S, rpc_error
+from etcdpy.commands.proxy.grpc.cluster import TIMEOUT_S, ClusterClient, rpc_error
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.client.transport.caller import Caller
-lazy from etcdpy.commands.proxy.grpc.cluster import ClusterClient
 
 # Reading from a client pauses at this many unanswered renewals. With a round trip of 200 ms, that still
 # allows 10,000 renewals a second.

@@ -13,14 +13,13 @@ from etcdpy.foundation.private_files import open_private
 from etcdpy.foundation.systems.files import UNSUPPORTED
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.moments import choose_files
-from etcdpy.operations.backup.replay import replayed
+from etcdpy.operations.backup.replay import Replay, replayed
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress, file_progress
 from etcdpy.operations.invocation.time_flags import certain_revision
 from etcdpy.operations.offline.archive_flags import open_catalog, read_moment, read_timeline_id
 from etcdpy.operations.offline.replay_outcome import bump_to, contents_of, describe_replay, safe_revision
 from etcdpy.storage import bolt
-lazy from etcdpy.operations.backup.replay import Replay
 lazy from etcdpy.operations.invocation.options import Options
 
 

@@ -5,14 +5,13 @@ from collections.abc import Iterator, Sequence
 from etcdpy.commands.commandline.table import table_text
 from etcdpy.commands.utl.backup.result import write_result
 from etcdpy.foundation.escaping import printable
-from etcdpy.operations.backup.catalog import time_text
+from etcdpy.operations.backup.catalog import Catalog, Span, TimelineCatalog, time_text
 from etcdpy.operations.backup.replay import explained_failures
 from etcdpy.operations.backup.verification import verify_timeline
 from etcdpy.operations.backup.workspace import workspace
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.offline.archive_flags import open_catalog, read_timeline_id
-lazy from etcdpy.operations.backup.catalog import Catalog, Span, TimelineCatalog
 lazy from etcdpy.operations.invocation.options import Options
 
 COLUMNS = ("timeline", "cluster", "first revision", "last revision", "first time", "last time", "then")

@@ -14,9 +14,9 @@ from typing import Final
 
 from etcdpy.commands.utl.backup.result import write_result
 from etcdpy.foundation.systems.shells import SHELL
-from etcdpy.operations.backup.catalog import time_text
-from etcdpy.operations.backup.moments import choose_files
-from etcdpy.operations.backup.replay import replayed
+from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog, time_text
+from etcdpy.operations.backup.moments import Moment, choose_files
+from etcdpy.operations.backup.replay import Replay, replayed
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.invocation.time_flags import certain_revision
@@ -27,13 +27,9 @@ from etcdpy.operations.offline.new_cluster import read_member_flags
 from etcdpy.operations.offline.new_member import data_of, write_new_member
 from etcdpy.operations.offline.replay_outcome import backup_notes, describe_replay, safe_revision
 from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
-from etcdpy.state.cluster.bootstrap import new_cluster
+from etcdpy.state.cluster.bootstrap import Cluster, new_cluster
 from etcdpy.state.cluster.urls import parse_initial_cluster
-lazy from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
-lazy from etcdpy.operations.backup.moments import Moment
-lazy from etcdpy.operations.backup.replay import Replay
 lazy from etcdpy.operations.invocation.options import Options
-lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 EXPLICIT_FLAGS: Final = frozenset(("timeline", "revision", "bump-revision"))
 

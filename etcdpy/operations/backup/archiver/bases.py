@@ -9,16 +9,14 @@ from dataclasses import replace
 from functools import partial
 
 from etcdpy.operations.backup import names
-from etcdpy.operations.backup.archiver.survey import End
+from etcdpy.operations.backup.archiver.survey import End, Survey
 from etcdpy.operations.backup.errors import BackupError
-from etcdpy.operations.backup.format import BaseState
+from etcdpy.operations.backup.format import BaseManifest, BaseState, Damage, Gap
 from etcdpy.server.base.errors import ServerError
 from etcdpy.storage.backend import BackendError
 lazy from etcdpy.operations.backup.archive import BaseWriter
 lazy from etcdpy.operations.backup.archiver.backlog import Backlog
 lazy from etcdpy.operations.backup.archiver.environment import BaseReader, Environment
-lazy from etcdpy.operations.backup.archiver.survey import Survey
-lazy from etcdpy.operations.backup.format import BaseManifest, Damage, Gap
 lazy from etcdpy.server.base.proposals import Result
 
 # Bytes read per step, and steps uploaded per background job.

@@ -4,13 +4,11 @@ import hashlib
 from collections import deque
 from collections.abc import Callable
 
-from etcdpy.operations.backup.archive import FileReading
+from etcdpy.operations.backup.archive import Archive, FileReading
 from etcdpy.operations.backup.catalog import TimelineCatalog
 from etcdpy.operations.backup.errors import BackupError, DamagedError
-from etcdpy.operations.backup.format import Damage
-lazy from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.format import BaseManifest, Damage
 lazy from etcdpy.operations.backup.archiver.survey import Survey
-lazy from etcdpy.operations.backup.format import BaseManifest
 
 
 class Checks:

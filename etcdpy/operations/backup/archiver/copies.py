@@ -11,13 +11,12 @@ one needs its backup, so the member uploads. Its timeline is marked, and a recov
 """
 
 from etcdpy.api.peer.addresses import find_listening, share_address
-from etcdpy.operations.backup.archiver.survey import find_revisions
+from etcdpy.operations.backup.archiver.survey import Survey, TimelineListing, find_revisions
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.operations.backup.format import COPY, MOVED
 from etcdpy.state.cluster.urls import valid_urls
 lazy from etcdpy.operations.backup.archiver.environment import Environment
 lazy from etcdpy.operations.backup.archiver.notes import Notes
-lazy from etcdpy.operations.backup.archiver.survey import Survey, TimelineListing
 
 PAUSED = (
     "this member uploads nothing, because it is a copy of a cluster that was still in use after the restore; "

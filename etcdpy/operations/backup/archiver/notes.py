@@ -10,10 +10,9 @@ from struct import Struct
 from typing import NamedTuple
 
 from etcdpy.foundation.durations import duration_text
-from etcdpy.operations.backup.format import Mark
+from etcdpy.operations.backup.format import Mark, Timeline
 from etcdpy.server.report.backup_settings import PLACE_KEY, SETTINGS_KEY, Origin, Settings
 from etcdpy.storage.backend import Bucket
-lazy from etcdpy.operations.backup.format import Timeline
 lazy from etcdpy.server.core.member import Member
 
 SOURCE_KEY = b"backup_source"

@@ -5,10 +5,9 @@ recipient mark the archive before they upload, and the others upload nothing onc
 `--backup-recipient=none` overrides that.
 """
 
-from etcdpy.operations.backup.archiver.survey import has_encrypted_base
+from etcdpy.operations.backup.archiver.survey import Survey, TimelineListing, has_encrypted_base
 from etcdpy.operations.backup.errors import BackupError
 lazy from etcdpy.operations.backup.archiver.environment import Environment
-lazy from etcdpy.operations.backup.archiver.survey import Survey, TimelineListing
 
 PAUSED = (
     "the backup is paused, because it should be encrypted; set --backup-recipient, or "

@@ -25,7 +25,7 @@ from etcdpy.operations.backup.location import parse_url
 from etcdpy.operations.backup.object_store import PROFILE_IGNORED, is_profile_ignored
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto.sizes import human_bytes
-from etcdpy.server.base.platform import MemberLoop
+from etcdpy.server.base.platform import MemberLoop, Platform
 from etcdpy.server.space.thresholds import PLENTY_BYTES
 from etcdpy.server.startup.bootstrap import is_prepared, layout
 from etcdpy.storage.backend.volume import volume_of
@@ -33,7 +33,6 @@ from etcdpy.storage.wal import SEGMENT_BYTES, EntryUnavailable
 lazy from etcdpy.api.rpc.grpc.router import Method
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.server.base.platform import Platform
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.server.runtime import Runtime
 

@@ -13,9 +13,14 @@ from etcdpy.operations.backup.errors import (
     NewerFormatError,
     StoreError,
 )
-from etcdpy.operations.backup.format import Timeline, recorded_retention_s
+from etcdpy.operations.backup.format import (
+    Anchor,
+    BaseManifest,
+    SegmentHeader,
+    Timeline,
+    recorded_retention_s,
+)
 lazy from etcdpy.operations.backup.archive import Archive
-lazy from etcdpy.operations.backup.format import Anchor, BaseManifest, SegmentHeader
 
 # If there are more new segments than this, one listing is faster than reading their headers one by one.
 FOLLOWED_MAX = 16

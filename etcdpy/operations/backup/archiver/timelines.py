@@ -11,11 +11,12 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from etcdpy.operations.backup import names
-from etcdpy.operations.backup.archiver.backlog import NotReady
+from etcdpy.operations.backup.archiver.backlog import Backlog, NotReady
 from etcdpy.operations.backup.archiver.copies import CopyGuard
 from etcdpy.operations.backup.archiver.survey import (
     End,
     Survey,
+    TimelineListing,
     find_data_after,
     find_timelines,
     look,
@@ -24,11 +25,9 @@ from etcdpy.operations.backup.errors import BackupError
 from etcdpy.operations.backup.format import CLAIM, Anchor, Timeline
 from etcdpy.operations.backup.store import check_conditional_creation
 lazy from etcdpy.operations.backup.archive import Archive
-lazy from etcdpy.operations.backup.archiver.backlog import Backlog
 lazy from etcdpy.operations.backup.archiver.environment import Environment
 lazy from etcdpy.operations.backup.archiver.plain_text import PlainTextGuard
 lazy from etcdpy.operations.backup.archiver.report import Reporter
-lazy from etcdpy.operations.backup.archiver.survey import TimelineListing
 
 FIRST = "the first backup of this cluster"
 FORCED = "--force-new-cluster"

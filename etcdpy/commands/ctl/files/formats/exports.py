@@ -6,9 +6,8 @@ from typing import Final
 from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.files.formats.content import KeyFile
 from etcdpy.commands.ctl.files.json_input import json_tokens
-from etcdpy.commands.ctl.files.tokens import Kind, base64_bytes, map_entries, quote_name, token_bytes
+from etcdpy.commands.ctl.files.tokens import Kind, Token, base64_bytes, map_entries, quote_name, token_bytes
 from etcdpy.foundation.text_input import FileError
-lazy from etcdpy.commands.ctl.files.tokens import Token
 
 # Other fields are refused, because a misspelled `value` would otherwise store an empty one.
 _RESPONSE_FIELDS: Final = ("header", "kvs", "more", "count")

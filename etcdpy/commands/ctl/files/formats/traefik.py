@@ -9,12 +9,10 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.files.formats.tree import nested_tokens, read_nested
-from etcdpy.commands.ctl.files.tokens import Kind, is_null, quote_name, token_bytes
+from etcdpy.commands.ctl.files.formats.tree import Node, nested_tokens, read_nested
+from etcdpy.commands.ctl.files.tokens import Kind, Token, is_null, quote_name, token_bytes
 from etcdpy.foundation.text_input import FileError, line_at
 lazy from etcdpy.commands.ctl.files.formats.content import KeyFile
-lazy from etcdpy.commands.ctl.files.formats.tree import Node
-lazy from etcdpy.commands.ctl.files.tokens import Token
 
 _SECTIONS: Final = re.compile(rb"(?i)(http|tcp|udp|tls)(/|\Z)")
 _PLUGIN: Final = rb"\w+/middlewares/[^/]+/plugin/[^/]+"
