@@ -7,14 +7,12 @@ Other modules warn about the remaining cases: the listeners about a certificate 
 
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING
 
 from etcdpy.config.flags import AUDIT_STREAMS, FLAGS
 lazy from etcdpy.config.settings import Config
 
-if TYPE_CHECKING:
-    # Patterns of flag names, and the end of the sentence "FLAG has no effect".
-    Cases = Iterator[tuple[str, str]]
+# Patterns of flag names, and the end of the sentence "FLAG has no effect".
+type Cases = Iterator[tuple[str, str]]
 
 JWT_OPTIONS = ("sign-method", "pub-key", "priv-key", "ttl")
 

@@ -9,7 +9,7 @@ import socket
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from copy import copy
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 lazy from aiohappyeyeballs import start_connection
 
@@ -17,9 +17,8 @@ from etcdpy.foundation import threads
 from etcdpy.foundation.systems.sockets import check_port, connect_timeout, dialed_host, error_reason
 from etcdpy.net.name_lookups import find_addresses
 
-if TYPE_CHECKING:
-    # An item of the result of `getaddrinfo`.
-    AddressInfo = tuple[int, int, int, str, tuple[Any, ...]]
+# An item of the result of `getaddrinfo`.
+type AddressInfo = tuple[int, int, int, str, tuple[Any, ...]]
 
 
 # How long an attempt may be silent before the next one starts. Go has the same delay.

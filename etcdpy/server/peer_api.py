@@ -7,7 +7,7 @@ are handled by the `peer` package.
 import json
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from google.protobuf.message import DecodeError
 
@@ -34,8 +34,7 @@ lazy from etcdpy.server.base.proposals import Response, Result
 lazy from etcdpy.server.core.origin import Lineage
 lazy from etcdpy.server.runtime import Runtime
 
-if TYPE_CHECKING:
-    Respond = Callable[[int, bytes], None]
+type Respond = Callable[[int, bytes], None]
 
 UNKNOWN_ERROR = b'{"message":"Internal Server Error"}'
 

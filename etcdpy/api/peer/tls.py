@@ -8,7 +8,7 @@ import asyncio
 import ipaddress
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.foundation.addresses import join_host_port
 from etcdpy.foundation.memory import memory_bytes
@@ -27,8 +27,7 @@ lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.http1.client import HttpClient
 lazy from etcdpy.net.http1.server import HttpServer
 
-if TYPE_CHECKING:
-    ProtocolFactory = Callable[[], asyncio.BaseProtocol]
+type ProtocolFactory = Callable[[], asyncio.BaseProtocol]
 
 # Rate limit for logging failed handshakes, because any client can cause them.
 FAILURES_LOGGED_PER_S = 10

@@ -16,7 +16,7 @@ The client's other modules use only the `Transport` interface, so they work with
 """
 
 from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 lazy from contextlib import AbstractContextManager
 
 lazy from google.protobuf.message import Message
@@ -24,8 +24,7 @@ lazy from google.protobuf.message import Message
 lazy from etcdpy.client import rpcs
 lazy from etcdpy.client.settings import Endpoint
 
-if TYPE_CHECKING:
-    Metadata = tuple[tuple[str, str], ...]
+type Metadata = tuple[tuple[str, str], ...]
 
 
 class Stream[Sent: Message, Received: Message](Protocol):

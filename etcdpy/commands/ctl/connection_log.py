@@ -7,7 +7,7 @@ A terminal gets sentences, and a failed command ends with them.
 
 import signal
 import sys
-from typing import TYPE_CHECKING, Final
+from typing import Final
 lazy from concurrent.futures import Future
 
 from etcdpy.commands.ctl.log_lines import log_line
@@ -19,9 +19,8 @@ lazy from etcdpy.operations.doctor.connection import diagnose
 lazy from etcdpy.operations.doctor.report import safe_text
 lazy from etcdpy.operations.doctor.sockets import Dialer
 
-if TYPE_CHECKING:
-    # An endpoint and the `id` of its TLS settings. The `id` tells the two `make-mirror` clients apart.
-    Key = tuple[str, int]
+# An endpoint and the `id` of its TLS settings. The `id` tells the two `make-mirror` clients apart.
+type Key = tuple[str, int]
 
 DIAGNOSIS_TIMEOUT_S_MAX: Final = 2.0
 # A command can fail although its connection works, so that the diagnosis has no cause to show. etcd's texts

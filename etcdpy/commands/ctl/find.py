@@ -6,7 +6,7 @@ import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from functools import partial
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
 
 from etcdpy.client.errors import PermissionDenied
 from etcdpy.commands.ctl.changes.history import History, Selection
@@ -18,8 +18,7 @@ from etcdpy.operations.invocation.errors import CommandError, NothingFound
 from etcdpy.state.usage.labels import hex_label, key_label
 lazy from etcdpy.operations.invocation.options import Options
 
-if TYPE_CHECKING:
-    Search = Callable[[bytes], object]
+type Search = Callable[[bytes], object]
 
 # A byte above 127, as an escape or as a part of an argument that is not UTF-8.
 _HIGH_BYTE: Final = re.compile(r"(?<!\\)(?:\\\\)*\\x[89a-fA-F]|[\udc80-\udcff]")

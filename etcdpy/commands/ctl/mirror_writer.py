@@ -1,7 +1,6 @@
 """Writes the changes of `make-mirror` to the destination, in order and with few round trips."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from etcdpy.client import rpcs
 from etcdpy.client.batch_limits import BYTES_MAX, Limits
@@ -10,9 +9,8 @@ from etcdpy.client.transport.retry import exceeds_limit
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.commands.ctl.client import CommandClient
 
-if TYPE_CHECKING:
-    # Operations that must be applied in one transaction.
-    Group = Sequence[pb.RequestOp]
+# Operations that must be applied in one transaction.
+type Group = Sequence[pb.RequestOp]
 
 
 class MirrorWriter:

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from threading import current_thread, main_thread
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.foundation.escaping import printable
@@ -15,9 +15,8 @@ from etcdpy.operations.invocation.errors import EXIT_BAD_FEATURE, EXIT_ERROR, Co
 lazy from etcdpy.commands.commandline.table import table_text
 lazy from etcdpy.proto import kv_pb2 as kv
 
-if TYPE_CHECKING:
-    # A table's column headings and rows.
-    Table = tuple[list[str], list[list[str]]]
+# A table's column headings and rows.
+type Table = tuple[list[str], list[list[str]]]
 
 
 FORMATS: Final = ("fields", "json", "protobuf", "simple", "table")

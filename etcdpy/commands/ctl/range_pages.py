@@ -4,14 +4,13 @@ This does not use `etcdpy.client.paging`, because the end of the range also chan
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.keys import FIRST_KEY, prefix_end
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
-if TYPE_CHECKING:
-    Read = Callable[[pb.RangeRequest], pb.RangeResponse]
+type Read = Callable[[pb.RangeRequest], pb.RangeResponse]
 
 # Value sizes are unknown in advance, so the page limit starts small and shrinks after large values.
 PAGE_KEYS_FIRST: Final = 4

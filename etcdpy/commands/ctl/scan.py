@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from tempfile import SpooledTemporaryFile
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
 
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.ctl.client import command_errors
@@ -10,8 +10,7 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.operations.invocation.errors import CommandError
 lazy from etcdpy.commands.ctl.changes.history import History
 
-if TYPE_CHECKING:
-    Store = Callable[[History, int, IO[bytes]], int]
+type Store = Callable[[History, int, IO[bytes]], int]
 
 # Maximum number of revisions to try if compactions keep removing the one that is being read.
 ATTEMPTS_MAX: Final = 3

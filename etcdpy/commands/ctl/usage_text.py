@@ -3,7 +3,7 @@
 import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.foundation.escaping import printable
@@ -13,8 +13,7 @@ from etcdpy.state.usage.advice import advise, has_sizes, limitations
 from etcdpy.state.usage.labels import hex_label, key_label
 lazy from etcdpy.proto.usage_pb2 import DatabaseUsage, KeyUsage, UsageReport
 
-if TYPE_CHECKING:
-    Label = Callable[[bytes], str]
+type Label = Callable[[bytes], str]
 
 LINE_LETTERS: Final = 100
 KEY_BYTES_SHOWN: Final = 160

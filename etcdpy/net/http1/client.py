@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from httptools import HttpParserError, HttpResponseParser
 
@@ -19,9 +19,8 @@ from etcdpy.net.tls.alerts import explain
 lazy from etcdpy.net.tls.contexts import ReloadingContext
 lazy from etcdpy.net.tls.settings import Setup
 
-if TYPE_CHECKING:
-    # A callback that receives the response headers and returns a callback for the body bytes.
-    OnHeaders = Callable[[Mapping[str, str]], Callable[[bytes], None] | None]
+# A callback that receives the response headers and returns a callback for the body bytes.
+type OnHeaders = Callable[[Mapping[str, str]], Callable[[bytes], None] | None]
 
 CONNECT_SECONDS = 2.0
 # The time that a stream gets to read its socket once more before it fails for silence.

@@ -13,7 +13,6 @@ import ssl
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
@@ -23,8 +22,7 @@ from etcdpy.net.tls import der
 from etcdpy.net.tls.private_file import as_file
 from etcdpy.net.tls.settings import BadTls, FileContent, Source
 
-if TYPE_CHECKING:
-    Warn = Callable[[str], None]
+type Warn = Callable[[str], None]
 
 # File size limit, larger than any CA bundle. It keeps a path such as /dev/zero from exhausting memory.
 FILE_BYTES_MAX = 16 << 20

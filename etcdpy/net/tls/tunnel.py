@@ -14,7 +14,6 @@ import tempfile
 import threading
 from concurrent.futures import Future
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation.systems.sockets import HAS_ABSTRACT_SOCKETS, error_reason, is_foreign
 from etcdpy.net.dialing import dial
@@ -23,8 +22,7 @@ from etcdpy.net.tls.contexts import Observer, ReloadingContext
 lazy from etcdpy.net.tls.settings import Setup
 lazy from etcdpy.net.web_proxy import WebProxy
 
-if TYPE_CHECKING:
-    Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+type Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 CHUNK_BYTES = 256 * 1024
 # How long `close` waits for the tunnel thread. Short, because the caller may be an event loop.

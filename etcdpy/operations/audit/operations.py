@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.foundation.redaction import hide_in_message
 from etcdpy.operations.audit.lines import LENGTH_MAX, id_field, key_field, range_fields, text_field
@@ -13,8 +13,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.core.account_log import permission_name
 
-if TYPE_CHECKING:
-    Subject = Callable[[Any], str]
+type Subject = Callable[[Any], str]
 
 URLS_MAX: Final = 8
 

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
@@ -31,9 +31,8 @@ lazy from etcdpy.server.base.proposals import Result
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.state.auth import AuthInfo, Tokens
 
-if TYPE_CHECKING:
-    # Receives an entry, and the kind, the request and the user that it contains.
-    Observer = Callable[[Entry, str, Any, AuthInfo], None]
+# Receives an entry, and the kind, the request and the user that it contains.
+type Observer = Callable[[Entry, str, Any, AuthInfo], None]
 
 NO_LIMIT: Final = sys.maxsize
 # Flush after this many operations or this many bytes of entries, to bound memory use.

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.operations.backup.applying import Replayer
 from etcdpy.operations.backup.authors import Author, Authors
@@ -19,8 +19,7 @@ lazy from etcdpy.server.core.state import State
 lazy from etcdpy.state.auth import AuthInfo
 lazy from etcdpy.state.mvcc.records import Event
 
-if TYPE_CHECKING:
-    OnChange = Callable[[Event, Author], None]
+type OnChange = Callable[[Event, Author], None]
 
 
 @contextmanager

@@ -8,7 +8,7 @@ because every release of etcd and etcdpy performs a linearizable read for it.
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 from urllib.parse import quote
 
 from etcdpy.api.peer.calls import try_urls
@@ -29,8 +29,7 @@ from etcdpy.state.cluster.urls import Url, valid_urls
 lazy from etcdpy.net.http1.client import HttpClient
 lazy from etcdpy.state.cluster import MemberRecord
 
-if TYPE_CHECKING:
-    Urls = tuple[str, ...]
+type Urls = tuple[str, ...]
 
 PEER_TIMEOUT_S = 2.0
 

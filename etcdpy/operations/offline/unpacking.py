@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import IO, TYPE_CHECKING, Any, Final, cast
+from typing import IO, Any, Final, cast
 lazy from pathlib import Path
 
 from etcdpy.foundation.systems.files import posix_files, reopenable_file, volume_bytes_of
@@ -31,8 +31,7 @@ from etcdpy.operations.offline.file_kind import (
 )
 from etcdpy.storage import bolt
 
-if TYPE_CHECKING:
-    Opener = Callable[[], IO[bytes] | None]
+type Opener = Callable[[], IO[bytes] | None]
 
 
 BLOCK_BYTES: Final = 1 << 20

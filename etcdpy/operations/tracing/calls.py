@@ -3,7 +3,6 @@
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 from opentelemetry.trace import Span, StatusCode
@@ -13,8 +12,7 @@ from etcdpy.api.rpc.grpc.errors import CALLER_CANCELED, CALLER_DEADLINE, Code, R
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.proto import rpc_pb2 as pb
 
-if TYPE_CHECKING:
-    StartSpan = Callable[[str, dict[str, str | int | bool]], Span]
+type StartSpan = Callable[[str, dict[str, str | int | bool]], Span]
 
 # Status codes that count as server errors. All other codes leave the span status unset.
 SERVER_ERRORS = frozenset(

@@ -1,15 +1,13 @@
 """Defines which operations get a child span under the RPC span, and the attributes of those spans."""
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.operations.tracing.calls import text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.request_checks import is_txn_read_only
 
-if TYPE_CHECKING:
-    Attributes = dict[str, str | int | bool]
+type Attributes = dict[str, str | int | bool]
 
 
 def _range(data: bytes) -> Attributes:

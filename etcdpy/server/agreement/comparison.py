@@ -15,7 +15,7 @@ Under light but steady writes, and while nothing is in doubt, every second one o
 import math
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 lazy from pathlib import Path
 
 from etcdpy.server.agreement.disagreement import KEYS, Difference, Disagreement
@@ -30,8 +30,7 @@ lazy from etcdpy.server.base.peers import Peers
 lazy from etcdpy.server.base.platform import Platform
 lazy from etcdpy.server.core.member import Member
 
-if TYPE_CHECKING:
-    Done = Callable[[], None]
+type Done = Callable[[], None]
 
 INTERVAL_S: Final = 1.0
 RARE_INTERVAL_S: Final = 30.0

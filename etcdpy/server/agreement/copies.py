@@ -6,7 +6,7 @@ entries that were applied in between.
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.server.agreement.copy_decision import Copy, find_copy_obstacle
 from etcdpy.server.base.comparison_messages import Found
@@ -15,9 +15,8 @@ lazy from etcdpy.server.agreement.peer import Peer
 lazy from etcdpy.server.base.platform import Timer
 lazy from etcdpy.server.core.member import Member
 
-if TYPE_CHECKING:
-    # Called with why the database must not be sent, or with "".
-    Checked = Callable[[str], None]
+# Called with why the database must not be sent, or with "".
+type Checked = Callable[[str], None]
 
 # Equal records are not compared again for this long, so that a transfer that keeps failing stays cheap.
 PROOF_S: Final = 60.0

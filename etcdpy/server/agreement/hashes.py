@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.state.mvcc.hash import KeepSet
 from etcdpy.storage.backend import READ_ERRORS
@@ -11,9 +11,8 @@ lazy from etcdpy.server.base.platform import Timer
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.state.mvcc import HashKV
 
-if TYPE_CHECKING:
-    ComputeHash = Callable[[int, Callable[[HashKV | None, Exception | None], None]], None]
-    PeerHashes = Mapping[int, PeerHash | None]
+type ComputeHash = Callable[[int, Callable[[HashKV | None, Exception | None], None]], None]
+type PeerHashes = Mapping[int, PeerHash | None]
 
 # A peer refuses a revision that it has not applied yet, so it is asked again after this time.
 LAG_S: Final = 0.3

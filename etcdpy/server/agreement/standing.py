@@ -1,7 +1,6 @@
 """What the comparisons have shown about this member's data, and what the member does about it."""
 
 from collections.abc import Callable, Collection
-from typing import TYPE_CHECKING
 
 from etcdpy.server.agreement import DECIDE, MANUAL
 from etcdpy.server.agreement.votes import Evidence, count_votes, is_disputed, is_undecided, worst_damage
@@ -9,8 +8,7 @@ from etcdpy.server.base.comparison_messages import DataReport, Found
 lazy from etcdpy.server.agreement.disagreement import Difference, Disagreement
 lazy from etcdpy.server.core.member import Member
 
-if TYPE_CHECKING:
-    Scrub = Callable[[Callable[[], None]], None]
+type Scrub = Callable[[Callable[[], None]], None]
 
 
 class Standing:

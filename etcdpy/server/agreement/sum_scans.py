@@ -7,7 +7,7 @@ digest of their own.
 
 from collections import deque
 from collections.abc import Callable, Generator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from google_crc32c import extend
 
@@ -19,8 +19,7 @@ lazy from etcdpy.server.base.platform import Timer
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.state.mvcc import Store
 
-if TYPE_CHECKING:
-    Done = Callable[[Sums | None], None]
+type Done = Callable[[Sums | None], None]
 
 # Each peer asks for about one scan at a time. Further requests get no digests.
 SCANS_MAX: Final = 16

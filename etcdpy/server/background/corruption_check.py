@@ -14,7 +14,6 @@ of damage in its database gives no hash and raises no alarm, because the alarm w
 """
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import CORRUPT
@@ -23,8 +22,7 @@ lazy from etcdpy.server.base.peers import PeerHash, PeerRequests
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.state.mvcc import HashKV
 
-if TYPE_CHECKING:
-    PeerHashes = Mapping[int, PeerHash | None]
+type PeerHashes = Mapping[int, PeerHash | None]
 
 
 class DataInconsistent(Exception):

@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.server.base.errors import DataLoss, ServerError, Stopped, TooManyRequests
 from etcdpy.server.repair.damage_guard import DamageGuard
@@ -10,8 +10,7 @@ from etcdpy.state.mvcc import HashAllJob, HashJob, HashKV, MvccError, Store
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 lazy from etcdpy.server.core.member import Member
 
-if TYPE_CHECKING:
-    Done = Callable[[Any, Exception | None], None]
+type Done = Callable[[Any, Exception | None], None]
 
 # Maximum number of queued hash requests. Identical requests count as one.
 WAITING_MAX: Final = 64

@@ -15,13 +15,12 @@ import os
 import platform
 import struct
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.foundation.systems import linux_syscall
 
-if TYPE_CHECKING:
-    AddReader = Callable[[int, Callable[[], None]], None]
-    RemoveReader = Callable[[int], bool]
+type AddReader = Callable[[int, Callable[[], None]], None]
+type RemoveReader = Callable[[int], bool]
 
 
 class _Syscalls(NamedTuple):

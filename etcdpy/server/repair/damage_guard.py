@@ -16,7 +16,6 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import RECOVER_LAST_COPY, SEE_RECOVERY, fit_to_place
 from etcdpy.proto.wire.key_values import key_of
@@ -43,8 +42,7 @@ from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.state.mvcc import Store
 
-if TYPE_CHECKING:
-    Checked = Callable[[Exception | None], None]
+type Checked = Callable[[Exception | None], None]
 
 HALTED = (
     "the database is damaged, and the member has halted; if it has the last copy, "

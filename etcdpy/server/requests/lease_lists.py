@@ -7,7 +7,7 @@ import heapq
 from collections import deque
 from collections.abc import Callable, Iterable
 from itertools import islice, repeat
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.server.base.errors import ServerError
 from etcdpy.state.auth import AuthError
@@ -16,8 +16,7 @@ lazy from etcdpy.server.apply.steps import Steps
 lazy from etcdpy.server.base.scheduler import Scheduler
 lazy from etcdpy.state.lease import Lease
 
-if TYPE_CHECKING:
-    Listed = Callable[[Exception | None], None]
+type Listed = Callable[[Exception | None], None]
 
 # Checking the permissions for a lease reads its keys from the database.
 _ERRORS: tuple[type[Exception], ...] = (AuthError, ServerError, *READ_ERRORS)

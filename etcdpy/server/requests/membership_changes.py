@@ -7,7 +7,6 @@ when the entry is applied.
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.config.logs.logger import error_text
 from etcdpy.proto import rpc_pb2 as pb
@@ -31,13 +30,12 @@ from etcdpy.state.cluster.urls import BadUrl, parse_urls
 lazy from etcdpy.server.base.peers import Connections
 lazy from etcdpy.server.core.member import Member
 
-if TYPE_CHECKING:
-    MemberChange = (
-        pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest
-    )
-    ChangeResponse = (
-        pb.MemberAddResponse | pb.MemberRemoveResponse | pb.MemberUpdateResponse | pb.MemberPromoteResponse
-    )
+type MemberChange = (
+    pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest
+)
+type ChangeResponse = (
+    pb.MemberAddResponse | pb.MemberRemoveResponse | pb.MemberUpdateResponse | pb.MemberPromoteResponse
+)
 
 # A member counts as connected after its connection has lasted this long.
 CONNECTED_S = 5.0

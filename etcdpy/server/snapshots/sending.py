@@ -3,7 +3,6 @@
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from etcdpy.server.base.errors import Stopped, TooManyRequests
 from etcdpy.server.repair.damage_guard import DamageGuard
@@ -17,8 +16,7 @@ lazy from etcdpy.server.apply.steps import Steps
 lazy from etcdpy.server.base.platform import Timer, Worker
 lazy from etcdpy.server.core.member import Member
 
-if TYPE_CHECKING:
-    Done = Callable[[SnapshotReader | None, Exception | None], None]
+type Done = Callable[[SnapshotReader | None, Exception | None], None]
 
 # Limits on concurrent client snapshots: their number, and the total memory for their copies of the small
 # buckets. A million leases take 40 MB.

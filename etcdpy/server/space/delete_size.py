@@ -5,7 +5,7 @@ A delete initially uses more space: it adds a tombstone and a link for each key,
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.mvcc.index_scan import OPEN_END, range_bound
@@ -13,8 +13,7 @@ from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.state.mvcc import Store
 
-if TYPE_CHECKING:
-    DeletingRequest = pb.DeleteRangeRequest | pb.TxnRequest | pb.LeaseRevokeRequest
+type DeletingRequest = pb.DeleteRangeRequest | pb.TxnRequest | pb.LeaseRevokeRequest
 
 # Deleting a key grows the file by `KEY_COPIES` times the key length, plus `KEY_OVERHEAD_BYTES`.
 KEY_COPIES = 3

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
-from typing import TYPE_CHECKING
 lazy from pathlib import Path
 
 from etcdpy.foundation.memory import memory_bytes
@@ -25,8 +24,7 @@ lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.storage.backend.metrics import BackendMetrics
 
-if TYPE_CHECKING:
-    CallSoon = Callable[[Callable[[], None]], None]
+type CallSoon = Callable[[Callable[[], None]], None]
 
 # How long startup waits for a cold database file to load into memory. The rest loads in the background.
 WARMING_S_MAX = 5.0

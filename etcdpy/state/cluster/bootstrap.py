@@ -7,15 +7,13 @@ entries from the same `--initial-cluster`. A joining member fetches the member l
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 from etcdpy.raft.messages import ConfChange, ConfChangeType
 from etcdpy.state.cluster.ids import cluster_id, format_id, member_id
 from etcdpy.state.cluster.member import ChangeContext, MemberRecord, encode_context
 from etcdpy.state.cluster.urls import BadUrl, format_initial_cluster, url_difference
 
-if TYPE_CHECKING:
-    Resolve = Callable[[str], str]
+type Resolve = Callable[[str], str]
 
 
 class BootstrapError(Exception):

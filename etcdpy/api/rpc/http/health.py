@@ -8,7 +8,6 @@ path. A member is live if it can read its own data, and ready if it can serve cl
 import json
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
@@ -21,8 +20,7 @@ from etcdpy.state.mvcc import MvccError
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 
-if TYPE_CHECKING:
-    Check = Callable[[], Awaitable[str]]
+type Check = Callable[[], Awaitable[str]]
 
 LIVEZ = "livez"
 READYZ = "readyz"

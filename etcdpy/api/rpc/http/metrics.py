@@ -2,13 +2,11 @@
 
 import zlib
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation.metrics import CONTENT_TYPE, Family, exposition, labels
 from etcdpy.net.http1.messages import Request, Response
 
-if TYPE_CHECKING:
-    Source = Callable[[], Iterable[Family]]
+type Source = Callable[[], Iterable[Family]]
 
 # zlib's default level takes four times as long and saves only another 10%.
 GZIP_LEVEL = 1

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.api.listen_urls import bind_url
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
@@ -38,8 +37,7 @@ lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.revoked_connections import close_revoked
 lazy from etcdpy.state.cluster.urls import Url
 
-if TYPE_CHECKING:
-    Factory = Callable[[], asyncio.Protocol]
+type Factory = Callable[[], asyncio.Protocol]
 
 # gRPC accepts messages up to this much larger than --max-request-bytes, so that the member can reject them
 # with etcd's error.

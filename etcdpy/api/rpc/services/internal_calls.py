@@ -9,7 +9,6 @@ to the scheduler. This also spreads the load when one entry wakes thousands of w
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING
 
 lazy from google.protobuf.message import Message
 
@@ -23,8 +22,7 @@ from etcdpy.state.auth import Login
 lazy from etcdpy.api.rpc.grpc.router import Method
 lazy from etcdpy.server.base.scheduler import Scheduler
 
-if TYPE_CHECKING:
-    OnError = Callable[[RpcError], None]
+type OnError = Callable[[RpcError], None]
 
 SESSION_TTL_S = 60
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"

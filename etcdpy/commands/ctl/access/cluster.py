@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from itertools import compress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_UNREADABLE, AuthFailed, EtcdError, FailedPrecondition, PermissionDenied
@@ -21,8 +21,7 @@ from etcdpy.state.auth import ROOT
 lazy from etcdpy.client.settings import Settings
 lazy from etcdpy.net.tls.identity import common_name
 
-if TYPE_CHECKING:
-    Request = tuple[rpcs.UnaryRpc[Any, Any], Any]
+type Request = tuple[rpcs.UnaryRpc[Any, Any], Any]
 
 # Maximum number of reads if other clients keep changing the accounts.
 ATTEMPTS_MAX: Final = 3

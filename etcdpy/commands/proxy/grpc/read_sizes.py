@@ -13,16 +13,15 @@ flight, the proxy first finds out the size of the next one:
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, SMALL_BYTES, Need
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.api.rpc.grpc.call import Call
 
-if TYPE_CHECKING:
-    # A Txn that is read-only contains nothing but ranges.
-    Read = pb.RangeRequest | pb.TxnRequest
-    ReadResponse = pb.RangeResponse | pb.TxnResponse
+# A Txn that is read-only contains nothing but ranges.
+type Read = pb.RangeRequest | pb.TxnRequest
+type ReadResponse = pb.RangeResponse | pb.TxnResponse
 
 # The proxy holds three copies of each response: as received, parsed and re-serialized.
 COPIES: Final = 3

@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.errors import BackupError, DamagedError
 from etcdpy.operations.backup.retention import KnownEnds, Retention, prune
@@ -17,8 +16,7 @@ lazy from etcdpy.operations.backup.archiver.report import Reporter
 lazy from etcdpy.operations.backup.archiver.survey import Survey
 lazy from etcdpy.operations.backup.format import BaseManifest, Damage, Gap, SegmentHeader, Timeline
 
-if TYPE_CHECKING:
-    BaseCallback = Callable[[BaseManifest | BackupError], None]
+type BaseCallback = Callable[[BaseManifest | BackupError], None]
 
 BASE_S = 24 * 3600.0
 PRUNE_S = 3600.0
