@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import ResponseHeader, WatchResponse
-from etcdpy.state.mvcc import Event, EventType
 from etcdpy.state.mvcc.compaction import ReadHold
+from etcdpy.state.mvcc.records import Event, EventType
 from etcdpy.state.mvcc.watch import Watcher, WatchHub
 
 if TYPE_CHECKING:

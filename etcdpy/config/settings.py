@@ -33,7 +33,8 @@ from etcdpy.config.flags import (
 )
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import parse_duration
-from etcdpy.state.auth import BadTokenOptions, make_tokens
+from etcdpy.state.auth import make_tokens
+from etcdpy.state.auth.errors import BadTokenOptions
 from etcdpy.state.cluster.urls import Url, parse_initial_cluster
 lazy from etcdpy.config.unmet import Request
 lazy from etcdpy.state.auth import Tokens

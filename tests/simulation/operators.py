@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.server.base.errors import TooManyRequests
-from etcdpy.state.auth import AuthError, InvalidAuthToken, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist
+from etcdpy.state.auth import AuthError
+from etcdpy.state.auth.errors import InvalidAuthToken, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist
 from etcdpy.state.mvcc import MvccError
 from etcdpy.storage.backend import BackendCorrupt
 from tests.simulation.checkers import Violation

@@ -8,16 +8,9 @@ from collections.abc import Callable
 from time import time_ns
 from typing import Final
 
-from etcdpy.api.v2.store import (
-    StoreFault,
-    V2Action,
-    V2Error,
-    V2Event,
-    V2Store,
-    apply_request,
-    dump,
-    import_dump,
-)
+from etcdpy.api.v2.store import StoreFault, V2Action, V2Error, V2Event, V2Store, dump
+from etcdpy.api.v2.store.dump import import_dump
+from etcdpy.api.v2.store.requests import apply_request
 from etcdpy.api.v2.store.rows import V2Rows
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.raft.messages import ConfChange, ConfChangeType

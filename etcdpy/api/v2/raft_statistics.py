@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from etcdpy.api.v2.store import format_time
+from etcdpy.api.v2.store.events import format_time
 from etcdpy.raft.messages import Message, MessageType
 from etcdpy.server.report.raft_status import GO_STATES
 from etcdpy.state.cluster.ids import format_id

@@ -42,9 +42,8 @@ connections share.
 """
 
 from etcdpy.net.http2.engine import Engine
-from etcdpy.net.http2.errors import ConnectionFault, ErrorCode
+from etcdpy.net.http2.errors import ErrorCode
 from etcdpy.net.http2.frames import PREFACE
-from etcdpy.net.http2.handler import Handler
 from etcdpy.net.http2.headers import PreparedHeaders, RequestHeaders
 from etcdpy.net.http2.hpack import prepare_headers
 from etcdpy.net.http2.limits import Limits
@@ -52,13 +51,11 @@ from etcdpy.net.http2.queue_memory import QueueMemory
 
 __all__ = [
     "Engine",
-    "Handler",
     "Limits",
     "QueueMemory",
     "RequestHeaders",
     "PreparedHeaders",
     "prepare_headers",
     "ErrorCode",
-    "ConnectionFault",
     "PREFACE",
 ]

@@ -7,7 +7,7 @@ from etcdpy.foundation.addresses import host_of
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.operations.audit.failures import Failures
 from etcdpy.operations.audit.lines import Heads, caller_fields, text_field
-from etcdpy.state import auth
+from etcdpy.state.auth import errors as auth
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.errors import RpcError

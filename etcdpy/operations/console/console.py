@@ -24,7 +24,7 @@ from etcdpy.operations.console.member_tokens import MemberTokens
 from etcdpy.proto.load import TOP
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import DecodedRange
-from etcdpy.state.auth import InvalidAuthToken
+from etcdpy.state.auth.errors import InvalidAuthToken
 from etcdpy.state.auth.store import ROOT
 from etcdpy.state.cluster.urls import is_loopback
 lazy from etcdpy.api.rpc.grpc.call import Call

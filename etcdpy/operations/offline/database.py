@@ -25,7 +25,8 @@ from etcdpy.operations.offline.file_kind import HEAD_BYTES, explain_unreadable, 
 from etcdpy.operations.offline.log_lines import log_info
 from etcdpy.operations.offline.ownership import create_for_owner, find_owner, hand_over
 from etcdpy.proto.version import ETCD_VERSION
-from etcdpy.server.snapshots import CONF_STATE, encode_conf_state
+from etcdpy.server.snapshots import CONF_STATE
+from etcdpy.server.snapshots.contents import encode_conf_state
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.cluster.version import Version
 from etcdpy.state.mvcc.compaction import SCHEDULED

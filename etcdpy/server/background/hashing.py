@@ -6,7 +6,8 @@ from typing import Any, Final
 
 from etcdpy.server.base.errors import DataLoss, ServerError, Stopped, TooManyRequests
 from etcdpy.server.repair.damage_guard import DamageGuard
-from etcdpy.state.mvcc import HashAllJob, HashJob, HashKV, MvccError, Store
+from etcdpy.state.mvcc import HashKV, MvccError, Store
+from etcdpy.state.mvcc.hash import HashAllJob, HashJob
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 lazy from etcdpy.server.core.member import Member
 

@@ -14,7 +14,7 @@ from etcdpy.state.auth import AuthError
 from etcdpy.storage.backend import READ_ERRORS
 lazy from etcdpy.server.apply.steps import Steps
 lazy from etcdpy.server.base.scheduler import Scheduler
-lazy from etcdpy.state.lease import Lease
+lazy from etcdpy.state.lease.lessor import Lease
 
 type Listed = Callable[[Exception | None], None]
 

@@ -16,12 +16,11 @@ from etcdpy.server.snapshots.contents import (
     TERM,
     database,
     describe,
-    encode_conf_state,
 )
 from etcdpy.server.snapshots.incoming import IncomingFile
 from etcdpy.server.snapshots.receiving import BadSnapshot, ReceivedDatabases
 from etcdpy.server.snapshots.sending import SnapshotSender
-from etcdpy.server.snapshots.stream import SnapshotAborted, SnapshotReader
+from etcdpy.server.snapshots.stream import SnapshotReader
 
 __all__ = [
     "CONF_STATE",
@@ -32,10 +31,8 @@ __all__ = [
     "BadSnapshot",
     "IncomingFile",
     "ReceivedDatabases",
-    "SnapshotAborted",
     "SnapshotReader",
     "SnapshotSender",
     "database",
     "describe",
-    "encode_conf_state",
 ]

@@ -8,7 +8,7 @@ from etcdpy.foundation.advice import REPLACE
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server.base.extension import CorruptExtension
 from etcdpy.server.startup.bootstrap import layout
-from etcdpy.state.auth import CorruptAuth
+from etcdpy.state.auth.errors import CorruptAuth
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.storage.backend import BackendCorrupt
 lazy from etcdpy.config.settings import Config

@@ -4,6 +4,7 @@
 of each request and call these checks. Read `store` first.
 
     store             users and roles, changes to them, and the permission checks
+    errors            one exception for each refusal
     ranges            whether a user's permissions cover a key range
     tokens            simple tokens, and the parsing of `--auth-token`
     jwt_tokens        signed tokens and their keys
@@ -12,35 +13,9 @@ of each request and call these checks. Read `store` first.
     permission_order  etcd's order of a role's permissions
 """
 
-lazy from etcdpy.state.auth.errors import (
-    AuthError,
-    AuthFailed,
-    AuthNotEnabled,
-    AuthOldRevision,
-    BadTokenOptions,
-    CorruptAuth,
-    InvalidAuthMgmt,
-    InvalidAuthToken,
-    NameTooLong,
-    NoPasswordUser,
-    PasswordTooLong,
-    PermissionDenied,
-    PermissionNotGiven,
-    PermissionNotGranted,
-    RoleAlreadyExist,
-    RoleEmpty,
-    RoleNotFound,
-    RoleNotGranted,
-    RootRoleNotExist,
-    RootUserNotExist,
-    TokenNotSigned,
-    UserAlreadyExist,
-    UserEmpty,
-    UserNotFound,
-    VerifyOnlyKey,
-)
+lazy from etcdpy.state.auth.errors import AuthError
 lazy from etcdpy.state.auth.store import ROOT, Account, AuthStore, Login
-lazy from etcdpy.state.auth.tokens import NO_USER, AuthInfo, NoTokens, SimpleTokens, Tokens, make_tokens
+lazy from etcdpy.state.auth.tokens import NO_USER, AuthInfo, NoTokens, Tokens, make_tokens
 
 __all__ = [
     "AuthStore",
@@ -50,32 +25,7 @@ __all__ = [
     "NO_USER",
     "ROOT",
     "Tokens",
-    "SimpleTokens",
     "NoTokens",
     "make_tokens",
     "AuthError",
-    "AuthFailed",
-    "AuthNotEnabled",
-    "AuthOldRevision",
-    "BadTokenOptions",
-    "CorruptAuth",
-    "InvalidAuthMgmt",
-    "InvalidAuthToken",
-    "NameTooLong",
-    "NoPasswordUser",
-    "PasswordTooLong",
-    "PermissionDenied",
-    "PermissionNotGiven",
-    "PermissionNotGranted",
-    "RoleAlreadyExist",
-    "RoleEmpty",
-    "RoleNotFound",
-    "RoleNotGranted",
-    "RootRoleNotExist",
-    "RootUserNotExist",
-    "TokenNotSigned",
-    "UserAlreadyExist",
-    "UserEmpty",
-    "UserNotFound",
-    "VerifyOnlyKey",
 ]

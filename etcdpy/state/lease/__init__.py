@@ -24,24 +24,14 @@ Read `lessor` first.
     stalls     how much a stalled leader extends the deadlines
 """
 
-from etcdpy.state.lease.errors import (
-    LeaseError,
-    LeaseExists,
-    LeaseExpired,
-    LeaseNotFound,
-    LeaseTTLTooLarge,
-    NotPrimary,
-)
-from etcdpy.state.lease.lessor import TTL_MAX_S, Lease, Lessor
+from etcdpy.state.lease.errors import LeaseError, LeaseExists, LeaseNotFound, LeaseTTLTooLarge, NotPrimary
+from etcdpy.state.lease.lessor import Lessor
 
 __all__ = [
     "Lessor",
-    "Lease",
-    "TTL_MAX_S",
     "LeaseError",
     "LeaseNotFound",
     "LeaseExists",
     "LeaseTTLTooLarge",
-    "LeaseExpired",
     "NotPrimary",
 ]

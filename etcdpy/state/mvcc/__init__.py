@@ -39,25 +39,18 @@ Read `store` first.
 """
 
 from etcdpy.state.mvcc.errors import Compacted, CorruptStore, FutureRevision, MvccError
-from etcdpy.state.mvcc.hash import HashAllJob, HashJob, HashKV
+from etcdpy.state.mvcc.hash import HashKV
 from etcdpy.state.mvcc.key_index import KeyMeta
 from etcdpy.state.mvcc.range_reader import RangeReader
-from etcdpy.state.mvcc.records import Event, EventType
 from etcdpy.state.mvcc.store import Store
 from etcdpy.state.mvcc.txn import WriteTxn
-from etcdpy.state.mvcc.watch import WatchHub
 
 __all__ = [
     "Store",
     "WriteTxn",
-    "WatchHub",
     "RangeReader",
-    "HashAllJob",
-    "HashJob",
     "HashKV",
     "KeyMeta",
-    "Event",
-    "EventType",
     "MvccError",
     "Compacted",
     "FutureRevision",

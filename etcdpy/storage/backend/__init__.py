@@ -60,7 +60,6 @@ from etcdpy.storage.backend.errors import (
     BackendCorrupt,
     BackendError,
     BackendFull,
-    BackendLocked,
     DamagedRecord,
     explained,
 )
@@ -77,7 +76,6 @@ __all__ = [
     "BackendCorrupt",
     "DamagedRecord",
     "READ_ERRORS",
-    "BackendLocked",
     "BackendClosed",
     "explained",
 ]

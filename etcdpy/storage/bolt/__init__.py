@@ -13,21 +13,12 @@ from etcdpy.storage.bolt.snapshot_file import (
     DIGEST_BYTES,
     MISSING_DIGEST,
     Status,
-    append_digest,
     check_digest,
     has_digest,
     summarize,
     write_snapshot,
 )
-from etcdpy.storage.bolt.writer import (
-    Buckets,
-    DatabaseBuilder,
-    DatabaseLayout,
-    Source,
-    measure,
-    stream_pages,
-    write_file,
-)
+from etcdpy.storage.bolt.writer import Buckets, DatabaseBuilder, DatabaseLayout, Source, write_file
 
 __all__ = [
     "BoltFile",
@@ -36,11 +27,8 @@ __all__ = [
     "Source",
     "DatabaseBuilder",
     "DatabaseLayout",
-    "measure",
-    "stream_pages",
     "write_file",
     "write_snapshot",
-    "append_digest",
     "check_digest",
     "has_digest",
     "DIGEST_BYTES",

@@ -34,32 +34,24 @@ Read `log` first.
 
 from etcdpy.storage.wal.entry_reader import EntryReader, EntryUnavailable
 from etcdpy.storage.wal.errors import (
-    CorruptRecord,
     CorruptSnapshot,
     LockedDirectory,
-    LogExists,
-    LogFailed,
-    MissingEntries,
-    MissingSegment,
     MissingSnapshotRecord,
     SnapshotFailed,
-    UnreadableSegment,
     WalError,
 )
 from etcdpy.storage.wal.files import Files, RealFiles, remove_file, replace_file
 from etcdpy.storage.wal.log import SEGMENT_BYTES, Log, exists, snapshot_records
-from etcdpy.storage.wal.recovery import DiscardedTail, Recovered, SnapshotRecord
-from etcdpy.storage.wal.snapshot_files import SnapshotFiles, decode_snapshot, encode_snapshot
+from etcdpy.storage.wal.recovery import Recovered, SnapshotRecord
+from etcdpy.storage.wal.snapshot_files import SnapshotFiles, decode_snapshot
 
 __all__ = [
     "Log",
     "EntryReader",
     "EntryUnavailable",
     "Recovered",
-    "DiscardedTail",
     "SnapshotRecord",
     "SnapshotFiles",
-    "encode_snapshot",
     "decode_snapshot",
     "exists",
     "snapshot_records",
@@ -69,14 +61,8 @@ __all__ = [
     "replace_file",
     "remove_file",
     "WalError",
-    "CorruptRecord",
     "CorruptSnapshot",
-    "UnreadableSegment",
-    "MissingSegment",
-    "MissingEntries",
     "MissingSnapshotRecord",
     "LockedDirectory",
-    "LogExists",
-    "LogFailed",
     "SnapshotFailed",
 ]

@@ -33,14 +33,16 @@ from etcdpy.server.core.account_log import FailureLog
 from etcdpy.server.core.counters import MemberMetrics
 from etcdpy.server.core.state import State
 from etcdpy.server.repair.damage_guard import Guard
-from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthStore, SimpleTokens
+from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthStore
+from etcdpy.state.auth.tokens import SimpleTokens
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.lease import LeaseError, LeaseNotFound, Lessor
-from etcdpy.state.mvcc import Compacted, Event, FutureRevision, MvccError, Store
+from etcdpy.state.mvcc import Compacted, FutureRevision, MvccError, Store
 from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.storage.backend import Backend
 from tests.support.applying import apply_delete_range, apply_txn, execute_put
 from tests.support.model import StoreModel
+lazy from etcdpy.state.mvcc.records import Event
 
 if TYPE_CHECKING:
     from collections.abc import Callable

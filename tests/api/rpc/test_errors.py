@@ -5,9 +5,10 @@ import pytest
 from etcdpy.api.rpc.grpc.errors import FAULTS, TABLE, Code, RpcError, to_rpc_error
 from etcdpy.proto.rpc_pb2 import PutRequest
 from etcdpy.server.base import errors
-from etcdpy.state import auth
+from etcdpy.state.auth import errors as auth
 from etcdpy.state.cluster.membership import MembershipError
-from etcdpy.state.lease import LeaseError, LeaseExpired
+from etcdpy.state.lease import LeaseError
+from etcdpy.state.lease.errors import LeaseExpired
 from etcdpy.state.mvcc import Compacted, MvccError
 from tests.api.rpc.fakes import FakeMember
 from tests.api.rpc.harness import run_async, serving_member

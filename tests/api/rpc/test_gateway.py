@@ -15,7 +15,7 @@ from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.api.rpc.services.lease import QUEUED_RENEWALS_MAX
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.server.base.errors import NotSupported
-from etcdpy.state.auth import InvalidAuthToken
+from etcdpy.state.auth.errors import InvalidAuthToken
 from tests.api.rpc.fakes import FakeMember, FakeSnapshot
 from tests.api.rpc.http_peer import HttpPeer, b64
 from tests.api.rpc.listening import Peer, client_port, on_both_loops, port_member

@@ -15,8 +15,9 @@ from etcdpy.proto import election_pb2, lock_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.server.base.scheduler import Scheduler
-from etcdpy.state.auth import AuthStore, SimpleTokens
+from etcdpy.state.auth import AuthStore
 from etcdpy.state.auth.jwt_tokens import JwtTokens, Keys
+from etcdpy.state.auth.tokens import SimpleTokens
 from tests.api.rpc.fakes import FakeConfig, FakeMember, FakeSnapshot, RecordingCall, Stream
 
 TTL_S = 300

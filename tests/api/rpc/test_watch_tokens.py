@@ -5,7 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.state.auth import InvalidAuthToken, SimpleTokens
+from etcdpy.state.auth.errors import InvalidAuthToken
+from etcdpy.state.auth.tokens import SimpleTokens
 from tests.api.rpc.fakes import FakeMember, Stream
 
 pytestmark = [pytest.mark.land, pytest.mark.usefixtures("transport")]

@@ -5,7 +5,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.api.v2.store import CorruptRows, V2Action, V2Error, V2Event, V2Store, dump, import_dump
+from etcdpy.api.v2.store import V2Action, V2Error, V2Event, V2Store, dump
+from etcdpy.api.v2.store.dump import import_dump
 from etcdpy.api.v2.store.events import (
     SECOND_NS,
     MalformedEvent,
@@ -14,6 +15,7 @@ from etcdpy.api.v2.store.events import (
     parse_time,
     seconds_left,
 )
+from etcdpy.api.v2.store.rows import CorruptRows
 from etcdpy.state.cluster.v2_format import ClusterState, MalformedStore, load_store
 
 if TYPE_CHECKING:

@@ -14,7 +14,8 @@ from etcdpy.commands.ctl.access.plan import NoSafeOrder, find_changes, order_cha
 from etcdpy.foundation.paths import SMALL_FILE_BYTES_MAX
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.state.auth import AuthInfo, PermissionDenied
+from etcdpy.state.auth import AuthInfo
+from etcdpy.state.auth.errors import PermissionDenied
 from etcdpy.state.auth.store import AuthStore
 from etcdpy.state.auth.tokens import Tokens
 from tests.support.memory_buckets import MemoryBuckets

@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from etcdpy.net.http2 import ConnectionFault, ErrorCode, huffman
+from etcdpy.net.http2 import ErrorCode, huffman
+from etcdpy.net.http2.errors import ConnectionFault
 from etcdpy.net.http2.hpack import Decoder, Encoder, encode_static, prepare_headers
 from tests.net.http2 import nghttp2
 from tests.net.http2.stories import STORY_NAMES, load_story, make_lists

@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.net.http2 import PREFACE, ConnectionFault, ErrorCode
+from etcdpy.net.http2 import PREFACE, ErrorCode
+from etcdpy.net.http2.errors import ConnectionFault
 from etcdpy.net.http2.hpack import Decoder, Encoder
 from tests.net.http2 import wire
 from tests.net.http2.fuzz_engine import run_and_check

@@ -7,8 +7,8 @@ import random
 
 import pytest
 
-from etcdpy.net.http2 import ConnectionFault, ErrorCode
-from etcdpy.net.http2.errors import StreamFault
+from etcdpy.net.http2 import ErrorCode
+from etcdpy.net.http2.errors import ConnectionFault, StreamFault
 from etcdpy.net.http2.frames import WINDOW_MAX, encode_frame
 from etcdpy.net.http2.headers import build_request
 from etcdpy.net.http2.hpack import Decoder, Encoder

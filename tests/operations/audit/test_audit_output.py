@@ -19,7 +19,7 @@ from etcdpy.operations.audit import operations, output
 from etcdpy.operations.audit.audit import Audit
 from etcdpy.operations.audit.lines import key_field
 from etcdpy.operations.audit.recorder import ADMIN, CHANGED, REFUSED, UNCHANGED, WRITES, Caller
-from etcdpy.state.auth import AuthFailed, PermissionDenied
+from etcdpy.state.auth.errors import AuthFailed, PermissionDenied
 from tests.operations.audit.auditing import read_lines
 from tests.support.inprocess import configurations, run
 from tests.support.waiting import eventually

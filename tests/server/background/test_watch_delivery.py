@@ -7,7 +7,7 @@ import pytest
 from etcdpy.server.background.watch_delivery import WatchDelivery
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.core.counters import WatchTimes
-from etcdpy.state.mvcc import WatchHub
+from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.state.mvcc.watch.backlog import PAUSE_S
 from etcdpy.state.mvcc.watch.sets import ProgressTimers
 from etcdpy.state.mvcc.watch.watcher import WatchConnection

@@ -13,7 +13,8 @@ import pytest
 from etcdpy.proto.raft_pb2 import Entry, EntryType
 from etcdpy.server.disk.kernel_sync import KernelSync, open_kernel_sync
 from etcdpy.server.disk.log_writer import INLINE_BYTES_MAX, LogWrite, LogWriter
-from etcdpy.storage.wal import Log, LogFailed, RealFiles, SnapshotRecord
+from etcdpy.storage.wal import Log, RealFiles, SnapshotRecord
+from etcdpy.storage.wal.errors import LogFailed
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from etcdpy.server.base.errors import Damaged
 from etcdpy.server.repair.file_decisions import FREE_BYTES_MIN
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
-from etcdpy.state.auth import InvalidAuthToken
+from etcdpy.state.auth.errors import InvalidAuthToken
 from tests.server.repair.damaged_cluster import KEYS, Cluster, damage_record, halt, lag, obstacle, value
 from tests.server.space_cluster import MB, set_free
 from tests.simulation.machine import SimDatabases

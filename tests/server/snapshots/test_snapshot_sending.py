@@ -11,7 +11,8 @@ from etcdpy.client import EtcdError, prefix
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.errors import Stopped, TooManyRequests
 from etcdpy.server.repair.damage_guard import Guard
-from etcdpy.server.snapshots import SnapshotAborted, paused_compaction, sending, stream
+from etcdpy.server.snapshots import paused_compaction, sending, stream
+from etcdpy.server.snapshots.stream import SnapshotAborted
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket
 from tests.api.rpc.fakes import RecordingCall

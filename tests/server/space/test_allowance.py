@@ -8,7 +8,8 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.base.errors import NoSpace
 from etcdpy.server.space.allowance import ALLOWED_BYTES
-from etcdpy.state.auth import NO_USER, AuthInfo, PermissionDenied
+from etcdpy.state.auth import NO_USER, AuthInfo
+from etcdpy.state.auth.errors import PermissionDenied
 from tests.server.space_cluster import SpaceCluster
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member

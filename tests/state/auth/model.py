@@ -7,7 +7,7 @@ from base64 import b64decode
 from dataclasses import dataclass, field
 
 from etcdpy.proto.auth_pb2 import Permission, UserAddOptions
-from etcdpy.state import auth
+from etcdpy.state.auth import errors as auth
 from tests.support.model import is_in_range
 
 

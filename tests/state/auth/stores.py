@@ -4,7 +4,8 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
-from etcdpy.state.auth import AuthStore, SimpleTokens
+from etcdpy.state.auth import AuthStore
+from etcdpy.state.auth.tokens import SimpleTokens
 
 if TYPE_CHECKING:
     from etcdpy.storage.backend import Backend

@@ -7,7 +7,8 @@ import pytest
 from etcdpy.api.rpc.grpc.errors import CALLER_CANCELED
 from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.state.auth import AuthStore, SimpleTokens
+from etcdpy.state.auth import AuthStore
+from etcdpy.state.auth.tokens import SimpleTokens
 from tests.api.rpc.fakes import FakeMember, RecordingCall
 from tests.api.rpc.grpc_wire import MemoryClient, pack_message
 

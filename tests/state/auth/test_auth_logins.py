@@ -8,8 +8,10 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.proposals import Result
 from etcdpy.server.requests.logins import Logins
-from etcdpy.state.auth import AuthFailed, AuthInfo, AuthStore, InvalidAuthToken, SimpleTokens
+from etcdpy.state.auth import AuthInfo, AuthStore
+from etcdpy.state.auth.errors import AuthFailed, InvalidAuthToken
 from etcdpy.state.auth.jwt_tokens import JwtTokens, Keys
+from etcdpy.state.auth.tokens import SimpleTokens
 from tests.support.worker import ImmediateWorker
 
 if TYPE_CHECKING:

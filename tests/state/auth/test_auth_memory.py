@@ -8,7 +8,8 @@ import pytest
 from etcdpy.foundation.memory import own_bytes
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
-from etcdpy.state.auth import AuthStore, SimpleTokens
+from etcdpy.state.auth import AuthStore
+from etcdpy.state.auth.tokens import SimpleTokens
 
 pytestmark = pytest.mark.explore
 

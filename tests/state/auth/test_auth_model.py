@@ -17,11 +17,12 @@ from etcdpy.proto.auth_pb2 import Permission, UserAddOptions
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
 from etcdpy.raft.messages import ConfState
 from etcdpy.server import snapshots
-from etcdpy.state import auth
-from etcdpy.state.auth import AuthInfo, AuthStore, SimpleTokens, passwords
+from etcdpy.state.auth import AuthInfo, AuthStore, NoTokens, passwords
+from etcdpy.state.auth import errors as auth
 from etcdpy.state.auth.jwt_tokens import JwtTokens, Keys
 from etcdpy.state.auth.permission_order import INSERTION_MAX
 from etcdpy.state.auth.store import SHARED_PERMISSIONS_MIN
+from etcdpy.state.auth.tokens import SimpleTokens
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
 from tests.state.auth.model import AuthModel
@@ -188,7 +189,7 @@ class AuthMachine:
     def install_snapshot(self) -> None:
         """Miss some changes, and receive them in a file of etcd's format. The token provider stays."""
         tokens = self.store.tokens
-        self.store = AuthStore(self.backend, auth.NoTokens())  # the leader's
+        self.store = AuthStore(self.backend, NoTokens())  # the leader's
         for method in self.rng.sample(list(WEIGHTS), 3):
             self.change(method)
         self.history.append("snapshot with the last three changes")
@@ -209,7 +210,7 @@ class AuthMachine:
 
     def check(self) -> None:
         self.check_accounts(self.store)
-        self.check_accounts(AuthStore(self.backend, auth.NoTokens()))  # what a restart would load
+        self.check_accounts(AuthStore(self.backend, NoTokens()))  # what a restart would load
         self.check_tokens()
         for name in (*USERS, ""):
             self.check_user(name)

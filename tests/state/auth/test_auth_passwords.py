@@ -3,7 +3,8 @@
 import bcrypt
 import pytest
 
-from etcdpy.state.auth import NoPasswordUser, PasswordTooLong, passwords
+from etcdpy.state.auth import passwords
+from etcdpy.state.auth.errors import NoPasswordUser, PasswordTooLong
 
 pytestmark = pytest.mark.land
 

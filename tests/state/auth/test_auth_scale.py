@@ -7,9 +7,10 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import MessageTxn
 from etcdpy.server.apply.permissions import LEASE_PAGE_KEYS, PermissionChecks
-from etcdpy.state.auth import AuthInfo, AuthOldRevision, PermissionDenied, SimpleTokens
+from etcdpy.state.auth import AuthInfo
+from etcdpy.state.auth.errors import AuthOldRevision, PermissionDenied
 from etcdpy.state.auth.ranges import KeyRanges
-from etcdpy.state.auth.tokens import EXPIRED_TOKENS_MAX
+from etcdpy.state.auth.tokens import EXPIRED_TOKENS_MAX, SimpleTokens
 from etcdpy.state.lease import Lessor
 from etcdpy.state.mvcc import Store
 from etcdpy.storage.backend import Backend

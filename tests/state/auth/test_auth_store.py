@@ -8,12 +8,8 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission, Role, User, UserAddOptions
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
 from etcdpy.server.apply.requests import decode_entry
-from etcdpy.state.auth import (
-    AuthInfo,
-    AuthStore,
-    CorruptAuth,
-    PermissionDenied,
-)
+from etcdpy.state.auth import AuthInfo, AuthStore
+from etcdpy.state.auth.errors import CorruptAuth, PermissionDenied
 from etcdpy.storage.backend import Backend, Bucket
 from tests.state.auth.stores import add_user, enable, grant, open_store
 

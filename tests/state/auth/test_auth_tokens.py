@@ -11,16 +11,10 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from etcdpy.config.value_types import parse_duration
-from etcdpy.state.auth import (
-    AuthFailed,
-    AuthInfo,
-    BadTokenOptions,
-    SimpleTokens,
-    TokenNotSigned,
-    VerifyOnlyKey,
-    make_tokens,
-)
+from etcdpy.state.auth import AuthInfo, make_tokens
+from etcdpy.state.auth.errors import AuthFailed, BadTokenOptions, TokenNotSigned, VerifyOnlyKey
 from etcdpy.state.auth.jwt_tokens import METHODS
+from etcdpy.state.auth.tokens import SimpleTokens
 from tests.support.pki import Authority
 
 if TYPE_CHECKING:

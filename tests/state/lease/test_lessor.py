@@ -8,18 +8,10 @@ from typing import Any
 import pytest
 
 from etcdpy.proto.lease_pb2 import Lease as StoredLease
-from etcdpy.state.lease import (
-    TTL_MAX_S,
-    LeaseError,
-    LeaseExists,
-    LeaseExpired,
-    LeaseNotFound,
-    LeaseTTLTooLarge,
-    Lessor,
-    NotPrimary,
-)
+from etcdpy.state.lease import LeaseError, LeaseExists, LeaseNotFound, LeaseTTLTooLarge, Lessor, NotPrimary
 from etcdpy.state.lease.deadlines import Deadlines
-from etcdpy.state.lease.lessor import Lease
+from etcdpy.state.lease.errors import LeaseExpired
+from etcdpy.state.lease.lessor import TTL_MAX_S, Lease
 from tests.support.live_objects import collector_visits
 
 TTL_MIN_S = 2

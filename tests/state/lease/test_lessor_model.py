@@ -15,7 +15,8 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from etcdpy.state.lease import LeaseExists, LeaseExpired, LeaseNotFound, Lessor, NotPrimary
+from etcdpy.state.lease import LeaseExists, LeaseNotFound, Lessor, NotPrimary
+from etcdpy.state.lease.errors import LeaseExpired
 from tests.support.tiers import examples, sized
 
 if TYPE_CHECKING:

@@ -4,8 +4,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.state.mvcc import Event, Store
+from etcdpy.state.mvcc import Store
 from etcdpy.storage.backend import Backend
+lazy from etcdpy.state.mvcc.records import Event
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

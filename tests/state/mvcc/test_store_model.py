@@ -16,12 +16,13 @@ import pytest
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
-from etcdpy.state.mvcc import Compacted, Event, FutureRevision, KeyMeta, Store, WriteTxn
+from etcdpy.state.mvcc import Compacted, FutureRevision, KeyMeta, Store, WriteTxn
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.storage.backend import Backend, Bucket
 from tests.support.model import StoreModel, is_in_range
 from tests.support.store_rows import comparable
 from tests.support.tiers import sized
+lazy from etcdpy.state.mvcc.records import Event
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

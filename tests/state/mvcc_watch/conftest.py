@@ -7,8 +7,8 @@ import pytest
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
-from etcdpy.state.mvcc import Event, EventType
 from etcdpy.state.mvcc.compaction import ReadHold
+from etcdpy.state.mvcc.records import Event, EventType
 from etcdpy.storage.backend import BackendCorrupt
 
 if TYPE_CHECKING:

@@ -5,8 +5,8 @@ from hypothesis import strategies as st
 
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
-from etcdpy.state.mvcc import Event as Change
-from etcdpy.state.mvcc import EventType
+from etcdpy.state.mvcc.records import Event as Change
+from etcdpy.state.mvcc.records import EventType
 from etcdpy.state.mvcc.watch.events import (
     PART_BYTES_MAX,
     EncodedEvents,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from etcdpy.state.mvcc import WatchHub
+from etcdpy.state.mvcc.watch import WatchHub
 
 pytestmark = pytest.mark.land
 

@@ -12,7 +12,7 @@ import pytest
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
-from etcdpy.state.mvcc import Event, EventType
+from etcdpy.state.mvcc.records import Event, EventType
 from etcdpy.state.mvcc.watch import Watcher, WatchHub, backlog, catch_up
 from etcdpy.state.mvcc.watch import events as watch_events
 from etcdpy.state.mvcc.watch import outbox as watch_outbox

@@ -5,9 +5,10 @@ from contextlib import suppress
 
 import pytest
 
-from etcdpy.state.mvcc import Store, WatchHub
+from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.state.mvcc.scrub import CrossCheck
+from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from tests.state.mvcc_watch.conftest import finish
 

@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from etcdpy.state.mvcc import WatchHub
+from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.state.mvcc.watch.catch_up import LARGE_PASSES_MAX
 from etcdpy.state.mvcc.watch.index import WatcherIndex
 from etcdpy.state.mvcc.watch.outbox import UNSENT_STEPS_MAX

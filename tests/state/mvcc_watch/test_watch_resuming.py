@@ -2,7 +2,7 @@
 
 import pytest
 
-from etcdpy.state.mvcc import WatchHub
+from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.state.mvcc.watch.index import WatcherIndex
 from tests.state.mvcc_watch.conftest import finish, put
 

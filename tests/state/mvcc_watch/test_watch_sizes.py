@@ -2,7 +2,7 @@
 
 import pytest
 
-from etcdpy.state.mvcc import WatchHub
+from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.state.mvcc.watch.events import RESPONSE_BYTES_MAX, split_responses
 
 HALF = RESPONSE_BYTES_MAX // 2

@@ -7,7 +7,8 @@ import pytest
 from etcdpy.proto.wire.kv_requests import DecodedDelete
 from etcdpy.server.apply.stepped_write import SteppedWrite
 from etcdpy.state.lease import Lessor
-from etcdpy.state.mvcc import Store, WatchHub
+from etcdpy.state.mvcc import Store
+from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.state.mvcc.watch.history import WATCHER_ROWS
 from etcdpy.state.mvcc.watch.watcher import WatcherState
 from etcdpy.storage.backend import Backend

@@ -6,8 +6,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from etcdpy.state.mvcc import Store, WatchHub
+from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.storage.backend import Backend, Bucket
 from tests.support.tiers import examples
 

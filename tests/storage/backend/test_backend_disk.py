@@ -9,17 +9,9 @@ from unittest.mock import patch
 
 import pytest
 
-from etcdpy.storage.backend import (
-    Backend,
-    BackendClosed,
-    BackendCorrupt,
-    BackendError,
-    BackendFull,
-    BackendLocked,
-    Bucket,
-)
+from etcdpy.storage.backend import Backend, BackendClosed, BackendCorrupt, BackendError, BackendFull, Bucket
 from etcdpy.storage.backend.committer import Committer
-from etcdpy.storage.backend.errors import VolumeFull
+from etcdpy.storage.backend.errors import BackendLocked, VolumeFull
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -19,14 +19,13 @@ from etcdpy.storage.bolt import (
     DatabaseBuilder,
     NoSuchBucket,
     Source,
-    append_digest,
     check_digest,
-    measure,
-    stream_pages,
     write_file,
     write_snapshot,
 )
 from etcdpy.storage.bolt.page import BRANCH, FREELIST, HEADER, LEAF, decode_meta, encode_meta
+from etcdpy.storage.bolt.snapshot_file import append_digest
+from etcdpy.storage.bolt.writer import measure, stream_pages
 from tests.storage.bolt.status import read_status
 from tests.support.tiers import examples
 

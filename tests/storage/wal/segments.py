@@ -3,7 +3,8 @@
 from pathlib import Path
 
 from etcdpy.proto import raft_pb2
-from etcdpy.storage.wal import CorruptRecord, Log, Recovered, SnapshotRecord
+from etcdpy.storage.wal import Log, Recovered, SnapshotRecord
+from etcdpy.storage.wal.errors import CorruptRecord
 from etcdpy.storage.wal.record import RecordKind, encode_record
 from tests.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer

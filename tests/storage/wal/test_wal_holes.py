@@ -5,8 +5,10 @@ import random
 import pytest
 
 from etcdpy.server.disk.log_writer import LogWrite
-from etcdpy.storage.wal import CorruptRecord, DiscardedTail, Log, SnapshotRecord
+from etcdpy.storage.wal import Log, SnapshotRecord
+from etcdpy.storage.wal.errors import CorruptRecord
 from etcdpy.storage.wal.record import RecordKind, RecordReader
+from etcdpy.storage.wal.recovery import DiscardedTail
 from tests.simulation.disk import SECTOR_BYTES, PowerLost, SimDisk
 from tests.storage.wal.conftest import Writer
 from tests.storage.wal.segments import CONF_STATE, DIRECTORY, PATH, SEGMENT_BYTES, Segment, recover

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from etcdpy.proto import raft_pb2
-from etcdpy.storage.wal import Log, LogFailed, SnapshotFiles, SnapshotRecord, UnreadableSegment
-from etcdpy.storage.wal.errors import MissingSegment, WalError
+from etcdpy.storage.wal import Log, SnapshotFiles, SnapshotRecord
+from etcdpy.storage.wal.errors import LogFailed, MissingSegment, UnreadableSegment, WalError
 from tests.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
 from tests.support.bad_sector import fail_with_eio

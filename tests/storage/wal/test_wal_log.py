@@ -10,12 +10,8 @@ import pytest
 
 from etcdpy.proto import raft_pb2
 from etcdpy.storage.wal import (
-    CorruptRecord,
     LockedDirectory,
     Log,
-    LogExists,
-    MissingEntries,
-    MissingSegment,
     MissingSnapshotRecord,
     RealFiles,
     Recovered,
@@ -23,6 +19,7 @@ from etcdpy.storage.wal import (
     exists,
     snapshot_records,
 )
+from etcdpy.storage.wal.errors import CorruptRecord, LogExists, MissingEntries, MissingSegment
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -6,7 +6,8 @@ from contextlib import nullcontext
 
 import pytest
 
-from etcdpy.storage.wal import CorruptRecord, Log, RealFiles, SnapshotRecord, UnreadableSegment
+from etcdpy.storage.wal import Log, RealFiles, SnapshotRecord
+from etcdpy.storage.wal.errors import CorruptRecord, UnreadableSegment
 from etcdpy.storage.wal.later_append import has_later_append
 from etcdpy.storage.wal.log import snapshot_records
 from etcdpy.storage.wal.record import WINDOW_BYTES, RecordKind, RecordReader, encode_record

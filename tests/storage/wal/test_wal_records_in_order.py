@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import raft_pb2, wal_pb2
-from etcdpy.storage.wal import CorruptRecord, Log, SnapshotRecord, WalError
+from etcdpy.storage.wal import Log, SnapshotRecord, WalError
 from etcdpy.storage.wal.committed_reader import CommittedReader
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
+from etcdpy.storage.wal.errors import CorruptRecord
 from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX
 from etcdpy.storage.wal.record import RecordKind
 from etcdpy.storage.wal.segment import SegmentName, contiguous_end

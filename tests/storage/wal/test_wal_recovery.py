@@ -11,16 +11,8 @@ from hypothesis import strategies as st
 from etcdpy.proto import raft_pb2
 from etcdpy.raft.codec import decode_entries
 from etcdpy.raft.messages import EntryType
-from etcdpy.storage.wal import (
-    CorruptRecord,
-    Log,
-    LogExists,
-    LogFailed,
-    SnapshotRecord,
-    WalError,
-    exists,
-    snapshot_records,
-)
+from etcdpy.storage.wal import Log, SnapshotRecord, WalError, exists, snapshot_records
+from etcdpy.storage.wal.errors import CorruptRecord, LogExists, LogFailed
 from etcdpy.storage.wal.record import RecordKind, RecordReader, encode_record
 from tests.support.tiers import examples, sized
 

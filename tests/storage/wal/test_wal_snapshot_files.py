@@ -8,14 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.proto import raft_pb2
-from etcdpy.storage.wal import (
-    CorruptSnapshot,
-    SnapshotFailed,
-    SnapshotFiles,
-    SnapshotRecord,
-    decode_snapshot,
-    encode_snapshot,
-)
+from etcdpy.storage.wal import CorruptSnapshot, SnapshotFailed, SnapshotFiles, SnapshotRecord, decode_snapshot
+from etcdpy.storage.wal.snapshot_files import encode_snapshot
 from tests.support.tiers import examples
 
 if TYPE_CHECKING:

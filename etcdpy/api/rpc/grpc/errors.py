@@ -11,7 +11,8 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.server.apply.request_checks import TXN_LEVELS_MAX
 from etcdpy.server.base import errors
-from etcdpy.state import auth, cluster, lease, mvcc
+from etcdpy.state import cluster, lease, mvcc
+from etcdpy.state.auth import errors as auth
 from etcdpy.state.cluster import membership
 from etcdpy.storage import backend
 

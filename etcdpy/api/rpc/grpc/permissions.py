@@ -22,7 +22,8 @@ from etcdpy.proto.wire.kv_requests import (
     MessageTxn,
     convert_delete,
 )
-from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthOldRevision, InvalidAuthToken, UserEmpty
+from etcdpy.state.auth import NO_USER, AuthError, AuthInfo
+from etcdpy.state.auth.errors import AuthOldRevision, InvalidAuthToken, UserEmpty
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -13,7 +13,7 @@ from etcdpy.api.rpc.services.base import Service
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.names import encode_name
 from etcdpy.server.apply.requests import REQUEST_TYPES
-from etcdpy.state.auth import NameTooLong
+from etcdpy.state.auth.errors import NameTooLong
 from etcdpy.storage.bolt.page import KEY_BYTES_MAX
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.server.base.proposals import Result

@@ -24,7 +24,7 @@ from etcdpy.proto.wire.responses import encode_renewal
 from etcdpy.server.base.errors import NoSpace, Stopped
 from etcdpy.server.base.proposals import Result
 from etcdpy.server.requests.lease_lists import Listings, list_leases
-from etcdpy.state.auth import AuthOldRevision
+from etcdpy.state.auth.errors import AuthOldRevision
 from etcdpy.state.lease import LeaseNotFound
 
 if TYPE_CHECKING:

@@ -16,7 +16,8 @@ from typing import Final
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import GATEWAY_MARK, LOGIN_ENDED, token_of
 from etcdpy.api.rpc.grpc.router import CHECKED_STREAMS_MAX, ENDED_STREAMS_MAX, Kind, Method
-from etcdpy.state.auth import InvalidAuthToken, Login
+from etcdpy.state.auth import Login
+from etcdpy.state.auth.errors import InvalidAuthToken
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 

@@ -8,7 +8,7 @@ from etcdpy.api.rpc.services.base import Service
 from etcdpy.foundation.key_prefixes import prefix_end
 from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest, UsageResponse
 from etcdpy.proto.wire.kv_requests import DecodedRange
-from etcdpy.state.auth import PermissionDenied
+from etcdpy.state.auth.errors import PermissionDenied
 from etcdpy.state.auth.store import ROOT, Account
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView

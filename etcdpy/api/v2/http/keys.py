@@ -15,17 +15,18 @@ from etcdpy.api.v2.http.key_access import KeyAccess
 from etcdpy.api.v2.http.members import V2Members
 from etcdpy.api.v2.http.observer import V2Observer, recorded_result
 from etcdpy.api.v2.http.statistics import V2Stats
-from etcdpy.api.v2.store import KEYS_ROOT, StoreFault, V2Action, V2Error, V2Event, V2Watcher
+from etcdpy.api.v2.store import KEYS_ROOT, StoreFault, V2Action, V2Error, V2Event
 from etcdpy.api.v2.store.errors import MESSAGES, V2Code
 from etcdpy.net.http1.messages import BodyTooLarge, Handler, Request, Response
 from etcdpy.net.http1.responses import JSON, method_not_allowed
 from etcdpy.server.base.errors import NoSpace
 from etcdpy.server.base.proposals import Done, Result, ignore_result
-from etcdpy.state.auth import PermissionDenied, UserEmpty
+from etcdpy.state.auth.errors import PermissionDenied, UserEmpty
 from etcdpy.state.cluster.member import go_json
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.api.v2.http.key_requests import KeysRequest
 lazy from etcdpy.api.v2.raft_statistics import Statistics
+lazy from etcdpy.api.v2.store.watchers import V2Watcher
 lazy from etcdpy.proto.etcdserver_pb2 import Request as StoreRequest
 lazy from etcdpy.state.auth import Login
 

@@ -18,25 +18,18 @@ Membership changes also increment the store's index, because etcd keeps its memb
 index must be the same on all members.
 """
 
-from etcdpy.api.v2.store.dump import dump, import_dump
+from etcdpy.api.v2.store.dump import dump
 from etcdpy.api.v2.store.errors import StoreFault, V2Error
-from etcdpy.api.v2.store.events import V2Action, V2Event, format_time
-from etcdpy.api.v2.store.requests import KEYS_ROOT, apply_request
-from etcdpy.api.v2.store.rows import CorruptRows
+from etcdpy.api.v2.store.events import V2Action, V2Event
+from etcdpy.api.v2.store.requests import KEYS_ROOT
 from etcdpy.api.v2.store.store import V2Store
-from etcdpy.api.v2.store.watchers import V2Watcher
 
 __all__ = [
     "KEYS_ROOT",
     "V2Action",
-    "CorruptRows",
     "V2Event",
     "V2Store",
     "StoreFault",
     "V2Error",
-    "V2Watcher",
-    "apply_request",
     "dump",
-    "format_time",
-    "import_dump",
 ]
