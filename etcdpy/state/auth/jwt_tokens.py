@@ -36,8 +36,6 @@ _PASSWORD_ID: Final = "password_id"
 MISSING_KEY: Final = "auth: missing key data"
 KEY_MISMATCH: Final = "auth: public and private keys don't match"
 
-PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
-PublicKey = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
 _RSA: tuple[type, type] = (rsa.RSAPrivateKey, rsa.RSAPublicKey)
 _EC: tuple[type, type] = (ec.EllipticCurvePrivateKey, ec.EllipticCurvePublicKey)
 _ED25519: tuple[type, type] = (ed25519.Ed25519PrivateKey, ed25519.Ed25519PublicKey)

@@ -14,7 +14,6 @@ REVISION_BYTES: Final = 17
 # Suffix on the revision of a record that deletes its key.
 TOMBSTONE_MARK: Final = b"t"
 
-_REVISION: Final = Struct(">QBQ")
 _MAIN: Final = Struct(">Q")
 _FIRST_SUB: Final = b"_" + bytes(8)
 _ENDINGS: Final = [bytes([low]) + _FIRST_SUB for low in range(256)]
