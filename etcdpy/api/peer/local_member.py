@@ -11,12 +11,11 @@ from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.errors import Refused
 from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH
 from etcdpy.api.peer.snapshot_uploads import SnapshotUploads
-from etcdpy.server.agreement.copies import Recipient
+from etcdpy.server.agreement.copies import Checked, Recipient
 from etcdpy.server.base.damage import REPAIR_CONTEXT
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.snapshots import BadSnapshot, ReceivedDatabases, SnapshotReader
 lazy from etcdpy.raft.messages import Message
-lazy from etcdpy.server.agreement.copies import Checked
 lazy from etcdpy.server.base.scheduler import Scheduler
 lazy from etcdpy.server.core.origin import Lineage
 lazy from etcdpy.server.runtime import Runtime

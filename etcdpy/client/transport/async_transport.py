@@ -13,11 +13,10 @@ import grpc.aio
 lazy from google.protobuf.message import Message
 
 from etcdpy.client.errors import TEXT_UNREADABLE, Closed
-from etcdpy.client.transport import forks
+from etcdpy.client.transport import Metadata, forks
 from etcdpy.client.transport.routes import RETIRE_S, Routes
 lazy from etcdpy.client.rpcs import BidirectionalRpc, ServerStreamRpc, UnaryRpc
 lazy from etcdpy.client.settings import Endpoint, Settings
-lazy from etcdpy.client.transport import Metadata
 
 # The error text with which `grpc.aio` reports a write to a stream that has already ended.
 _STREAM_ENDED_TEXT: Final = "Internal error from Core"

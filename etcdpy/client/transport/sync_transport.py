@@ -18,12 +18,11 @@ import grpc
 lazy from google.protobuf.message import Message
 
 from etcdpy.client.sync_async import run_sync
-from etcdpy.client.transport import forks
+from etcdpy.client.transport import Metadata, forks
 from etcdpy.client.transport.routes import RETIRE_S, Routes
 from etcdpy.foundation.systems import waits
 lazy from etcdpy.client.rpcs import BidirectionalRpc, ServerStreamRpc, UnaryRpc
 lazy from etcdpy.client.settings import Endpoint, Settings
-lazy from etcdpy.client.transport import Metadata
 
 # Maximum time for which `wait_lost` and `close` wait for a running callback.
 CALLBACK_WAIT_S: Final = 0.1

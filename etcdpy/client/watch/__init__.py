@@ -15,7 +15,7 @@ from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.base import Calls
 from etcdpy.client.errors import Closed, DeadlineExceeded
 from etcdpy.client.keys import Keys, bounds
-from etcdpy.client.results import Batch, event
+from etcdpy.client.results import Batch, Event, event
 from etcdpy.client.sync_async import (
     AsyncMixin,
     AsyncResource,
@@ -28,7 +28,6 @@ from etcdpy.client.sync_async import (
 from etcdpy.client.watch.stream import Stage, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.namespace import Namespace
-lazy from etcdpy.client.results import Event
 
 # For each value of `only`, the server-side filter that removes the other event type.
 _FILTERS: Final = {"put": pb.WatchCreateRequest.NODELETE, "delete": pb.WatchCreateRequest.NOPUT}

@@ -48,7 +48,7 @@ from etcdpy.client.errors import (
     error_from_status,
 )
 from etcdpy.client.keys import FIRST_KEY
-from etcdpy.client.settings import limits_responses
+from etcdpy.client.settings import Endpoint, Settings, limits_responses
 from etcdpy.client.transport.persistent_stream import PersistentStream
 from etcdpy.client.transport.retry import (
     PAUSE_MAX_S,
@@ -57,7 +57,6 @@ from etcdpy.client.transport.retry import (
     may_have_been_applied,
 )
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.client.settings import Endpoint, Settings
 lazy from etcdpy.client.transport import Condition
 lazy from etcdpy.client.transport.caller import Caller
 lazy from etcdpy.proto import kv_pb2

@@ -10,11 +10,10 @@ from typing import Any, Final
 
 from etcdpy.client.keys import UNBOUNDED, prefix_end
 from etcdpy.commands.commandline.go_text import bool_text
-from etcdpy.commands.ctl.printer import Output
+from etcdpy.commands.ctl.printer import Output, Printer, Table
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.sizes import human_bytes
 lazy from etcdpy.commands.ctl import fields_format, json_format
-lazy from etcdpy.commands.ctl.printer import Printer, Table
 lazy from etcdpy.proto import auth_pb2 as auth
 lazy from etcdpy.proto import kv_pb2 as kv
 lazy from etcdpy.proto import rpc_pb2 as pb

@@ -15,7 +15,7 @@ from etcdpy.client.keys import prefix_end
 from etcdpy.commands.commandline.go_text import quote, split_words
 from etcdpy.commands.commandline.parser import parse_flags
 from etcdpy.commands.ctl import flags, responses
-from etcdpy.commands.ctl.client import go_error_text, open_client
+from etcdpy.commands.ctl.client import CommandClient, go_error_text, open_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.commands.ctl.streams import ResumingWatch
@@ -33,7 +33,6 @@ from etcdpy.operations.invocation.errors import (
 )
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 BAD_ARGUMENT_COUNT: Final = "bad number of arguments"

@@ -13,8 +13,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 lazy from pathlib import Path
 
-from etcdpy.net.tls.settings import FileContent, file_stamps
-lazy from etcdpy.net.tls.settings import Stamps
+from etcdpy.net.tls.settings import FileContent, Stamps, file_stamps
 
 # Maximum time that handshakes wait for file checks. It limits each wait and also the total per second.
 WAIT_S_MAX = 0.04

@@ -19,13 +19,12 @@ from typing import Final
 lazy from pathlib import Path
 
 from etcdpy.server.agreement.disagreement import KEYS, Difference, Disagreement
-from etcdpy.server.agreement.hashes import HashRound
+from etcdpy.server.agreement.hashes import ComputeHash, HashRound
 from etcdpy.server.agreement.peer import Gathering, Peer
 from etcdpy.server.agreement.standing import Standing
 from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.agreement.trail import Trail
 from etcdpy.server.base.comparison_messages import Answer, DataReport, Found, Mark, Question, Span, Sums
-lazy from etcdpy.server.agreement.hashes import ComputeHash
 lazy from etcdpy.server.base.peers import Peers
 lazy from etcdpy.server.base.platform import Platform
 lazy from etcdpy.server.core.member import Member

@@ -22,7 +22,7 @@ from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.quota import estimate_size
 from etcdpy.server.base.errors import NoRoomToDelete
 from etcdpy.server.space.actions import Action, Actions
-from etcdpy.server.space.delete_size import estimate_delete
+from etcdpy.server.space.delete_size import DeletingRequest, estimate_delete
 from etcdpy.server.space.history_limit import COPY_SHARE, HistoryLimit, database_bytes_max
 from etcdpy.server.space.own_alarm import Cause, OwnAlarm
 from etcdpy.server.space.thresholds import PEER_BYTES_MIN, PLENTY_BYTES, is_volume_low, reserve_bytes
@@ -34,7 +34,6 @@ lazy from etcdpy.server.base.peers import Peers
 lazy from etcdpy.server.base.space_report import SpaceReport
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.server.disk.log_writer import RaftStorage
-lazy from etcdpy.server.space.delete_size import DeletingRequest
 
 DATA = "data"
 WAL = "wal"

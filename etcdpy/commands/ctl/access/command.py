@@ -10,6 +10,7 @@ from typing import Final, NoReturn
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.ctl.access.accounts import ALL_KEYS, Change, name_label
 from etcdpy.commands.ctl.access.cluster import (
+    Request,
     build_requests,
     find_callers,
     find_other_passwords,
@@ -48,7 +49,6 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.operations.invocation.errors import EXIT_INTERRUPTED, CommandError, check_argument_count
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.access.cluster import Request
 lazy from etcdpy.operations.invocation.options import Options
 
 _CONTINUE: Final = "The file is not in force. Run the command again to continue"

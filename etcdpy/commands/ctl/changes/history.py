@@ -9,13 +9,12 @@ from typing import Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError
 from etcdpy.client.keys import FIRST_KEY, prefix_end
-from etcdpy.commands.ctl.range_pages import read_pages
+from etcdpy.commands.ctl.range_pages import Read, read_pages
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.range_pages import Read
 
 # Maximum keys per page. This bounds the response size when large values follow small ones.
 PAGE_KEYS_MAX: Final = 64

@@ -21,6 +21,7 @@ from etcdpy.client.errors import EtcdError
 from etcdpy.commands.proxy.grpc.cluster import ClusterClient, rpc_error
 from etcdpy.commands.proxy.grpc.read_cache import ReadCache
 from etcdpy.commands.proxy.grpc.read_sizes import (
+    Read,
     ReadSizes,
     Reservation,
     is_complete,
@@ -32,7 +33,6 @@ from etcdpy.commands.proxy.grpc.renewals import Renewals
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.request_checks import is_txn_read_only
 lazy from etcdpy.commands.proxy.grpc.namespace import Namespace
-lazy from etcdpy.commands.proxy.grpc.read_sizes import Read
 
 WRITES: Final = frozenset({rpcs.PUT, rpcs.DELETE_RANGE, rpcs.TXN, rpcs.COMPACT, rpcs.LEASE_REVOKE})
 # The memory for a RangeStream, whose responses are forwarded one at a time.

@@ -28,14 +28,13 @@ from etcdpy.operations.backup.archiver.plain_text import PlainTextGuard
 from etcdpy.operations.backup.archiver.report import UPLOAD, Reporter
 from etcdpy.operations.backup.archiver.survey import End, Survey, look
 from etcdpy.operations.backup.archiver.timelines import ClaimPending, Timelines
-from etcdpy.operations.backup.archiver.upkeep import Upkeep
+from etcdpy.operations.backup.archiver.upkeep import BaseCallback, Upkeep
 from etcdpy.operations.backup.archiver.wall_clock import WallClock
 from etcdpy.operations.backup.errors import BackupError, DamagedError
 from etcdpy.operations.backup.format import BaseManifest, Damage, Gap, Mark, Period, SegmentHeader, Timeline
 from etcdpy.storage.wal import EntryUnavailable
 lazy from etcdpy.foundation.metrics import Family
 lazy from etcdpy.operations.backup.archiver.environment import Environment
-lazy from etcdpy.operations.backup.archiver.upkeep import BaseCallback
 lazy from etcdpy.raft.messages import Entry
 
 # If the uploader fails, another member must take over, but not all of them at once. These are the ages of an
