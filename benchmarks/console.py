@@ -6,7 +6,7 @@ A person opens a directory in a real browser, scrolls through its keys and selec
 puts keys at a constant rate. A browser on the same processors delays everything, also without any request. So
 the requests of the browser are recorded, and rounds in which they are repeated alternate with quiet ones.
 
-Needs `tests/operations/console/requirements.txt` and Debian's package chromium.
+Needs `tests/operations/console/requirements.txt` and Debian's package chromium-headless-shell.
 """
 
 import argparse
@@ -137,7 +137,9 @@ def browse_under_load(server: Server) -> Person:
     from playwright.sync_api import sync_playwright
 
     with sync_playwright() as driver, ThreadPoolExecutor(1) as pool:
-        browser = driver.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox"])
+        browser = driver.chromium.launch(
+            executable_path="/usr/bin/chromium-headless-shell", args=["--no-sandbox"]
+        )
         # `wait_for_function` evaluates text, which the console forbids.
         person = Person(browser.new_page(bypass_csp=True), f"http://{server.endpoint}")
         putting = pool.submit(put_latencies, server, ROUND_S)

@@ -27,7 +27,7 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
     playwright = pytest.importorskip(
         "playwright.sync_api", reason="see tests/operations/console/requirements.txt", exc_type=ImportError
     )
-    program = installed_program("chromium")
+    program = installed_program("chromium-headless-shell")
     playwright.expect.set_options(timeout=1000 * STEP_SECONDS_MAX)
     with playwright.sync_playwright() as driver:
         environment = {**os.environ, **ignore_interfaces(tmp_path_factory.mktemp("preload"))}

@@ -1,7 +1,7 @@
 """Takes the screenshots in `docs/console/`: `python -m tests.operations.console.screenshots`.
 
-It takes two minutes, because the charts show the activity of that time. It needs `chromium` and
-`tests/operations/console/requirements.txt`.
+It takes two minutes, because the charts show the activity of that time. It needs `chromium-headless-shell`
+and `tests/operations/console/requirements.txt`.
 """
 
 import json
@@ -81,7 +81,9 @@ def main() -> None:
         with Client(leader.endpoint) as client:
             keep_busy(client, ACTIVITY_S)
         with sync_playwright() as driver:
-            browser = driver.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox"])
+            browser = driver.chromium.launch(
+                executable_path="/usr/bin/chromium-headless-shell", args=["--no-sandbox"]
+            )
             take(browser, leader.url, revision)
             browser.close()
 
