@@ -47,7 +47,7 @@ def check_backup(project):
     drill.wait_until_archived((project.directory / "backup").as_uri(), revision)
 
 
-@pytest.mark.parametrize("runs_up_first", [False, True])
+@pytest.mark.parametrize("runs_up_first", [False, pytest.param(True, marks=pytest.mark.explore)])
 def test_plain_cluster_keeps_its_data_and_settings(old, runs_up_first):
     old.set("ETCD_ROOT_PASSWORD=secret", "ETCD_AUTO_COMPACTION_RETENTION=24h")
     old.run(f"{OLD_BACKUP}{START}")
@@ -73,6 +73,7 @@ def test_plain_cluster_keeps_its_data_and_settings(old, runs_up_first):
     old.run(f"{STOP}; docker compose start")
 
 
+@pytest.mark.explore
 def test_open_and_full_cluster_serves_until_its_address_is_allowed(old):
     old.set("ETCDPY_PUBLISH_IP=0.0.0.0", "ETCD_QUOTA_BACKEND_BYTES=1000000")
     old.run(START)
@@ -124,6 +125,7 @@ def test_plain_volumes_are_served_only_if_they_were_used_last(old):
     old.check_members(2)
 
 
+@pytest.mark.explore
 def test_clones_of_two_releases_run_side_by_side(old, tmp_path_factory, monkeypatch):
     old.set("ETCDPY_PUBLISH_IP=127.0.0.1")
     old.run(START)
