@@ -22,7 +22,7 @@ from etcdpy.state.mvcc.key_index import (
     has_checksum,
     is_entry,
 )
-from etcdpy.state.mvcc.past_entries import check_later, check_not_lowered, walk_back
+from etcdpy.state.mvcc.past_entries import check_later_tombstones, check_not_lowered, walk_back
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, Reader
 from etcdpy.storage.backend.budget import StepBudget
@@ -163,17 +163,22 @@ class IndexScan:
         main = before[:_MAIN_BYTES]
         keys, entries = self._read_page(rows_max, now)
         count = 0
+        deleted_keys: list[bytes] = []
+        tombstones: list[bytes] = []
         for place, entry in enumerate(entries):
             if len(entry) != TOMBSTONE_BYTES and (entry < before or _create_revision(entry) < main):
                 count += 1
             elif entry < before:
                 continue
             elif deleted_were_live and len(entry) == TOMBSTONE_BYTES:
-                check_later(self._backend, keys[place], entry)
-                count += 1
+                deleted_keys.append(keys[place])
+                tombstones.append(entry)
             else:
                 self._keys.append(keys[place])
                 self._entries.append(entry)
+        if tombstones:
+            check_later_tombstones(self._backend, deleted_keys, tombstones)
+            count += len(tombstones)
         return count + len(self._follow_links(rows_max)[1]) if self._entries else count
 
     def _count_current(self, rows_max: int) -> int:

@@ -24,6 +24,7 @@ from etcdpy.state.mvcc.key_index import (
 )
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, Reader
+from etcdpy.storage.backend.reader import AFTER
 
 _KEY: Final = Bucket.KEY.value
 _LINKS: Final = Bucket.LINKS.value
@@ -93,6 +94,18 @@ def check_later(backend: Backend, key: bytes, entry: bytes) -> None:
     data = backend.get(_KEY, entry) or backend.get(_KEY, entry + TOMBSTONE_MARK)
     if not data or record_key(data) != key:
         raise BackendCorrupt(BAD_ENTRY)
+
+
+def check_later_tombstones(backend: Backend, keys: list[bytes], tombstones: list[bytes]) -> None:
+    """Like `check_later` for each key. A range's deletion has adjacent records, which are read at once."""
+    first = tombstones[0]
+    last = tombstones[-1]
+    records: list[bytes] = []
+    if first < last and main_of(first) == main_of(last):
+        records = backend.value_page(_KEY, first, last + AFTER, len(keys))[0]
+    for place, key in enumerate(keys):
+        if place >= len(records) or record_key(records[place]) != key:
+            check_later(backend, key, tombstones[place])
 
 
 def check_not_lowered(backend: Backend, key: bytes, tombstone: bytes, start: bytes, end: bytes) -> None:
