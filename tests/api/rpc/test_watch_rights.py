@@ -10,7 +10,7 @@ from etcdpy.api.rpc.services.long_calls import STEP_CALLS_MAX
 from etcdpy.api.rpc.services.maintenance import Maintenance
 from etcdpy.api.rpc.services.usage import Usage
 from etcdpy.api.rpc.services.watch import PENDING_BYTES_MAX, Watch
-from etcdpy.api.rpc.services.watch_rights import STEP_WATCHERS_MAX, WITHDRAWN
+from etcdpy.api.rpc.services.watch_rights import RESTING_STREAMS_MIN, STEP_WATCHERS_MAX, WITHDRAWN
 from etcdpy.proto import election_pb2, lock_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
@@ -285,6 +285,27 @@ def test_a_withdrawal_during_the_check_of_another_is_not_missed(steps, place):
     while not alice.call.closed and scene.steps:
         scene.step()
     assert has_ended(alice)
+
+
+def test_withdrawals_in_a_row_share_a_pass_over_many_streams_and_leak_nothing_meanwhile(monkeypatch):
+    timers = []
+    loop = SimpleNamespace(call_later=lambda _, callback: timers.append(callback))
+    monkeypatch.setattr("asyncio.get_running_loop", lambda: loop)
+    scene = Scene("certificate")
+    alice = scene.watch("alice")
+    others = [scene.watch("bob") for _ in range(RESTING_STREAMS_MIN)]
+    scene.grant("bob", Permission.READ)
+    scene.settle()
+    revoke_role(scene)
+    assert not scene.steps
+    scene.member.write(b"a", b"secret")
+    scene.settle()
+    assert (values(alice), values(others[0])) == ([], [b"secret"])
+    timers.pop()()
+    scene.settle()
+    assert has_ended(alice)
+    timers.pop()()
+    assert (timers, scene.steps) == ([], [])
 
 
 def test_watchers_are_checked_and_removed_in_steps(monkeypatch):

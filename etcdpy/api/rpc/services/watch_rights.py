@@ -10,6 +10,7 @@ withdrawal only increments a counter. `RightsChecks` then visits the streams in 
 stream, that stream checks each watcher before it sends it an event.
 """
 
+import asyncio
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
@@ -28,6 +29,11 @@ if TYPE_CHECKING:
 
 # The watchers that one step checks or cancels. That takes 1 to 2 ms.
 STEP_WATCHERS_MAX: Final = 256
+# `auth apply` can withdraw one right after the other. A pass for each would take quadratic time, so many
+# streams get a rest between two passes, which is about 20 times as long as a pass.
+RESTING_STREAMS_MIN: Final = 64
+REST_S_PER_STREAM: Final = 0.000_3
+REST_S_MAX: Final = 1.0
 # The text must not name a token's error. A client without a password would treat that as permanent.
 WITHDRAWN: Final = "etcdserver: the permission for a watch has been withdrawn"
 _NEVER: Final = -1
@@ -65,6 +71,13 @@ class RightsChecks:
             self._unvisited = list(self.streams)
         if self._unvisited and not self._unvisited[-1].check_step():
             self._unvisited.pop()
+        if self._unvisited or len(self.streams) < RESTING_STREAMS_MIN:
+            self._go_on()
+        else:
+            rest_s = min(len(self.streams) * REST_S_PER_STREAM, REST_S_MAX)
+            asyncio.get_running_loop().call_later(rest_s, self._go_on)
+
+    def _go_on(self) -> None:
         self._is_running = bool(self._unvisited) or self._pass_began_at != self.withdrawals
         if self._is_running:
             self._work.add(self._step, self.lane)
