@@ -5,6 +5,8 @@
 A row of sizes does its work at N and at 10 N, each on a new server. It fails if ten times the size costs more
 than 15 times the CPU time, unless etcd grows as fast. It also fails if 10 N takes more than three times
 etcd's CPU time. A row that ends in `-grpc`, `-gateway` or `-proxy` names its clients' route.
+One measurement can be off by half on a shared machine. So a row that fails runs twice more, and its figures
+are the medians of the three.
 
 The rows `repeat-*` and `connect-*` repeat a change or a short connection in six rounds, on a state that does
 not grow. They fail if memory still rises in the last three rounds.
@@ -17,6 +19,7 @@ import resource
 import sys
 from fnmatch import fnmatchcase
 from math import ceil
+from statistics import median
 from typing import TYPE_CHECKING
 
 from benchmarks.tools import machine, memory_bytes, save
@@ -36,6 +39,7 @@ SIZES = QUANTITIES | STORMS | TEAMS
 FACTOR = 10
 GROWTH_MAX = 15
 RATIO_MAX = 3
+RUNS_MAX = 3
 ROUNDS = 6
 # The Raft log in memory grows until the second snapshot, at entry 20,000. The first three rounds include it.
 REPETITIONS = 7000
@@ -59,6 +63,22 @@ def measure_sizes(kind: Kind, quantity: Quantity, size: int) -> Figures:
             figures["cpu_ms"].append(scene.cpu_ms(quantity.prepare(scene, current)))
             figures["mib"].append(own_mib(scene))
     return figures
+
+
+def compare_sizes(kinds: dict[str, Kind], quantity: Quantity, size: int) -> dict[str, Figures]:
+    """Return each server's figures: those of one run if it passes, otherwise the medians of three."""
+    runs: dict[str, list[Figures]] = {server: [] for server in kinds}
+    for number in range(RUNS_MAX):
+        found = {server: measure_sizes(kind, quantity, size) for server, kind in kinds.items()}
+        if number == 0 and not judge_sizes(found["etcdpy"], found.get("etcd")):
+            return found
+        for server, figures in found.items():
+            runs[server].append(figures)
+    return {server: medians(figures) for server, figures in runs.items()}
+
+
+def medians(runs: list[Figures]) -> Figures:
+    return {name: [median(run[name][place] for run in runs) for place in (0, 1)] for name in runs[0]}
 
 
 def measure_rounds(kind: Kind, repeat: Repeat, repetitions: int) -> Figures:
@@ -101,7 +121,7 @@ def run_row(name: str, candidate: Kind, scale: float) -> dict[str, object]:
         size = max(1, round(quantity.size * scale))
         kinds = kinds if quantity.has_reference else {"etcdpy": candidate}
         print(f"{name}, at {size:,} and {FACTOR * size:,}", flush=True)
-        found = {server: measure_sizes(kind, quantity, size) for server, kind in kinds.items()}
+        found = compare_sizes(kinds, quantity, size)
         faults = judge_sizes(found["etcdpy"], found.get("etcd"))
     else:
         size = max(1, round(REPETITIONS * scale))

@@ -216,7 +216,8 @@ def plan(access: Callable[..., Access], scene: Scene, size: int) -> Work:
 
 TEAMS = {
     "team-changes-grpc": Quantity(partial(team_changes, "grpc"), 30),
-    "team-changes-proxy": Quantity(partial(team_changes, "proxy"), 30),
+    # etcd's proxy stops answering before 300 of these streams have their watch.
+    "team-changes-proxy": Quantity(partial(team_changes, "proxy"), 30, has_reference=False),
     "checked-watches": Quantity(checked_watches, 300),
     "key-history": Quantity(key_history, 300),
     "top": Quantity(top, 300, has_reference=False),
