@@ -1,8 +1,11 @@
 """Many watchers resume at once: the work follows their number plus the history, and not the product."""
 
+import random
+
 import pytest
 
 from etcdpy.state.mvcc.watch import WatchHub
+from etcdpy.state.mvcc.watch.catch_up import RESTING_REVISIONS
 from etcdpy.state.mvcc.watch.index import WatcherIndex
 from tests.state.mvcc_watch.conftest import finish, put
 
@@ -69,6 +72,28 @@ def test_a_large_cohort_is_not_indexed_again_for_those_that_catch_up_with_it(sto
     finish(hub)
     assert hub.synced_watchers == 200
     assert len(added) <= 6 * 200
+
+
+@pytest.mark.parametrize("compacted", [0, 100])
+def test_a_rest_releases_few_cohorts_and_each_watcher_keeps_its_start(store, sink, compacted):
+    for _ in range(4 * RESTING_REVISIONS):
+        store.write((b"a", b"v"))
+    hub = WatchHub(store)
+    hub.passes.on_rest = lambda _: None
+    hub.watch(b"x", b"y", 2, watch_id=0, sink=sink)
+    finish(hub)
+    assert hub.passes.is_resting
+    starts = random.Random(1).sample(range(2, store.revision + 1), 100)
+    watchers = [hub.watch(b"a", b"b", start, watch_id=start, sink=sink) for start in starts]
+    assert len({watcher.cohort for watcher in watchers}) <= 5
+    if compacted:
+        store.compact(compacted)
+    hub.passes.end_rest()
+    finish(hub)
+    assert {watch_id for watch_id, _ in sink.compactions} == {start for start in starts if start < compacted}
+    for start in starts:
+        events = sum(len(keys) for _, keys in sink.keys(start))
+        assert events == (0 if start < compacted else store.revision + 1 - start)
 
 
 def test_a_compaction_behind_an_idle_watcher_does_not_end_it(store, sink):

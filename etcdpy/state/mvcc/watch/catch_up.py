@@ -37,6 +37,9 @@ REST_S_PER_ROW: Final = 0.0001
 # has gathered. That is the mean wait of a lagging watcher in etcd.
 REST_S_PER_WATCHER: Final = 0.05
 REST_S_MAX: Final = 1.0
+# A rest can gather 10,000 watchers, and releasing a cohort for each would stall the member for 50 ms. So
+# those that start within a block of this many revisions share one.
+RESTING_REVISIONS: Final = 64
 
 
 class CatchUp:
@@ -56,7 +59,8 @@ class CatchUp:
         self._turns = Turns(self._watchers)
         self._read_revision = 0  # the newest one that a long pass has read
         self._rows_read = 0  # by long passes, since the last rest began
-        self._resting: list[Cohort] = []
+        self._resting: dict[int, Cohort] = {}  # by block of revisions
+        self._resting_watchers = 0
         self._gathered = 0  # the watchers of the last rest
         self._was_shared = False  # see `_take_cohort`
         self.is_resting = False
@@ -77,15 +81,26 @@ class CatchUp:
         if self.is_resting and start <= self._read_revision:
             is_recent = self._source.revision - start < KEY_PASS_REVISIONS
             if not (watcher.has_one_key and (is_recent or self._favors_key_pass(start))):
-                self._resting.append(self._cohorts.take([watcher], start))
+                self._let_rest(watcher, start)
+
+    def _let_rest(self, watcher: Watcher, start: int) -> None:
+        block = start // RESTING_REVISIONS
+        cohort = self._resting.get(block)
+        if cohort is None:
+            self._resting[block] = self._cohorts.take([watcher], start)
+        else:
+            cohort.revision = min(cohort.revision, start)
+            self._cohorts.move(watcher, cohort)
+        self._resting_watchers += 1
 
     def end_rest(self) -> None:
         """Let the watchers that have arrived during the rest wait for a pass."""
         self.is_resting = False
-        self._gathered = len(self._resting)
-        for cohort in self._resting:
+        self._gathered = self._resting_watchers
+        self._resting_watchers = 0
+        for cohort in self._resting.values():
             self._cohorts.put_back(cohort)
-        self._resting = []
+        self._resting = {}
         if self.has_work:
             self._states.on_unsynced()
 
@@ -112,7 +127,7 @@ class CatchUp:
         Running passes alternate with new ones, so that a large revision does not block other watchers.
         """
         assert not self._outbox.blocks_catch_up, "past events would overtake queued ones"
-        self._turns.advance(len(self._watchers.arrivals) - len(self._resting) > STEP_ROWS_MAX)
+        self._turns.advance(len(self._watchers.arrivals) - self._resting_watchers > STEP_ROWS_MAX)
         may_start = bool(self._cohorts.revisions) and len(self._passes) < 2 * LARGE_PASSES_MAX
         if self._passes and not (may_start and self._turns.favors_new_pass):
             history: HistoryPass | None = self._passes.popleft()

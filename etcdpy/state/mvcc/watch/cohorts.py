@@ -82,9 +82,13 @@ class Cohorts:
         """Take watchers out, as a new cohort at `revision`."""
         cohort = Cohort(revision)
         for watcher in watchers:
-            self._leave(watcher)
-            cohort.add(watcher)
+            self.move(watcher, cohort)
         return cohort
+
+    def move(self, watcher: Watcher, cohort: Cohort) -> None:
+        """Move a watcher to a cohort that has been taken out, and is not ahead of it."""
+        self._leave(watcher)
+        cohort.add(watcher)
 
     def take_all(self, first: int, last: int) -> Cohort:
         """Take the cohorts from `first` to `last` out, as one cohort at `first`."""
