@@ -270,7 +270,7 @@ class RecoveryReport:
     def end_set_aside(self, layout: Layout, moved: Moved) -> None:
         self._fields = _moved_fields(layout, moved) | {"keys": moved.keys}
         if moved.facts is None:
-            self._print(f"{layout.data_dir} has no data to set aside.")
+            self._print(f"{layout.data_dir} has no data to set aside. It now cannot bootstrap a cluster.")
             self._advise("If the member's volume is not mounted, mount it, and repeat this command.")
         else:
             self._print(
@@ -317,7 +317,7 @@ def _next_steps(member: NewMember) -> list[str]:
     if member.wal_dir:
         flags.append(f"--wal-dir={member.wal_dir}")
     login = " and root's password in ETCD_ROOT_PASSWORD or a --join-password-file" if member.has_auth else ""
-    start = f"Start this member with its usual flags and {SHELL.command(flags)}."
+    start = f"Start this member with its usual settings, which must have {SHELL.command(flags)}."
     set_aside = (
         "For each other member, run `etcdpyutl recover --data-dir=DIR --set-aside` with its --data-dir and "
         "any --wal-dir. Add --new-disk if its directory is lost."
