@@ -96,6 +96,20 @@ def test_a_rest_releases_few_cohorts_and_each_watcher_keeps_its_start(store, sin
         assert events == (0 if start < compacted else store.revision + 1 - start)
 
 
+def test_watchers_of_a_rest_that_start_at_one_revision_share_their_response(store, sink):
+    for _ in range(2 * RESTING_REVISIONS):
+        store.write((b"a", b"v"))
+    hub = WatchHub(store)
+    hub.passes.on_rest = lambda _: None
+    hub.watch(b"x", b"y", 2, watch_id=0, sink=sink)
+    finish(hub)
+    for number in range(20):
+        hub.watch(b"a", b"b", 2 + number % 2, watch_id=number, sink=sink)
+    hub.passes.end_rest()
+    finish(hub)
+    assert (len(sink.batches), len(set(map(id, sink.batches)))) == (20, 2)
+
+
 def test_a_compaction_behind_an_idle_watcher_does_not_end_it(store, sink):
     store.rows_max = ROWS
     hub = WatchHub(store)

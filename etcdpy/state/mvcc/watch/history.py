@@ -13,6 +13,7 @@ For the others, revisions share a response up to a size that clients accept.
 
 from bisect import bisect_left
 from itertools import islice
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.watch.backlog import is_backlog
@@ -242,10 +243,10 @@ class HistoryPass:
     def _deliver(self, deliver: Deliver, fail: Fail) -> Iterator[bool]:
         rows = 0
         for group in self._groups_to_serve():
-            # Watchers at the same revision share the same bytes. They follow each other in the group.
+            # Watchers at the same revision share the same bytes, so they have to follow each other.
             batches: dict[bool, list[tuple[EncodedEvents | None, int]]] = {}
             batches_revision = 0
-            watchers = list(group.watchers)
+            watchers = sorted(group.watchers, key=attrgetter("next_revision"))
             on_a_stream = group.fewest_on_a_stream()
             for watcher in watchers:
                 if rows >= self._rows_max:
