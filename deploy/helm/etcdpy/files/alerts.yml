@@ -80,9 +80,10 @@ groups:
 
   - alert: EtcdRequestsSlow
     # grpc_server_handling_seconds would need --metrics=extensive. Logins and compactions are slow by design.
+    # The limit is the end of a bucket. Inside one, the quantile is only interpolated.
     expr: >-
       histogram_quantile(0.99, sum by (job, instance, type, le) (rate(etcd_server_request_duration_seconds_bucket{
-      type=~"Range|ReadonlyTxn|Put|DeleteRange|Txn|LeaseGrant|LeaseRevoke"}[5m]))) > 0.5
+      type=~"Range|ReadonlyTxn|Put|DeleteRange|Txn|LeaseGrant|LeaseRevoke"}[5m]))) > 0.512
     for: 10m
     labels:
       severity: warning
