@@ -512,6 +512,8 @@ def test_a_learner_for_backup_is_neither_promoted_nor_removed():
     assert found.findings == ()
     assert all(word in found.notes[1] for word in ("m3 is a learner", "--max-learners", "--cluster"))
     assert codes(archiving(1), learner) == "learner"
+    replica = archiving(3, changes={"is_learner": True})
+    assert not any("should stay one" in note for note in report(member(1), replica).notes)
 
     old = member(1, status={"version": "3.6.18"}, metrics={"connected_peers": frozenset()})
     down = replace(silent(3, Cause.CLOSED_PORT), is_learner=True)

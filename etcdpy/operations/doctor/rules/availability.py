@@ -4,10 +4,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
-from etcdpy.operations.doctor.rules.backup import is_backup_learner
+from etcdpy.operations.doctor.rules.backup import is_backup_learner, is_read_replica
 from etcdpy.operations.doctor.rules.damage import is_halted
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
-from etcdpy.operations.doctor.rules.members import is_read_replica
 from etcdpy.operations.doctor.rules.quorum import MemberState, find_quorum, state_of
 from etcdpy.operations.doctor.rules.remedies import RECOVER
 lazy from etcdpy.operations.doctor.observations import Observations

@@ -38,6 +38,13 @@ LOST_FLAGS: Final = {
 }
 
 
+def is_read_replica(member: SeenMember) -> bool:
+    """Return whether a member is a learner that serves clients. Other learners refuse linearizable reads."""
+    has_read = member.contact is not None and member.contact.read_s is not None
+    has_lag = member.metrics is not None and member.metrics.replica_lag_s is not None  # needs no login
+    return member.is_learner and (has_read or has_lag)
+
+
 def is_backup_learner(member: SeenMember, seen: Observations) -> bool:
     """Return whether a member is a learner that runs the backup, in a cluster where no voter runs it.
 
@@ -118,7 +125,7 @@ def describe_backup(seen: Observations) -> Iterator[str]:
         checks = _describe_checks([backup for _, backup in current], seen.now)
         yield " ".join([state, checks, *_describe_uploads(age_s, current)])
     for member in seen.members:
-        if is_backup_learner(member, seen):
+        if is_backup_learner(member, seen) and not is_read_replica(member):
             yield (
                 f"{member.label} is a learner for the backup, and should stay one. It counts towards "
                 "--max-learners, which is 1 by default, so no other member can join as a learner. Commands "

@@ -7,9 +7,9 @@ from typing import Final
 
 from etcdpy.operations.doctor.observations import Hash
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
+from etcdpy.operations.doctor.rules.backup import is_read_replica
 from etcdpy.operations.doctor.rules.disagreement import CHOOSE_AND_REPLACE, reported_differences
 from etcdpy.operations.doctor.rules.identity import refused_members
-from etcdpy.operations.doctor.rules.members import is_read_replica
 from etcdpy.operations.doctor.rules.quorum import MemberState, state_of
 from etcdpy.operations.doctor.rules.remedies import REPLACE
 from etcdpy.operations.doctor.rules.timing import DAY_S

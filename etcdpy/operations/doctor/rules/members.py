@@ -5,7 +5,7 @@ from typing import Final
 
 from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
-from etcdpy.operations.doctor.rules.backup import is_backup_learner
+from etcdpy.operations.doctor.rules.backup import is_backup_learner, is_read_replica
 from etcdpy.operations.doctor.rules.damage import is_halted
 from etcdpy.operations.doctor.rules.deployments import deployment_of
 from etcdpy.operations.doctor.rules.disagreement import is_leader_disputed
@@ -166,13 +166,6 @@ def _is_peer_host(url: str, member: SeenMember) -> bool:
         return Url.parse(url).host in {Url.parse(peer_url).host for peer_url in member.peer_urls}
     except BadUrl:
         return False
-
-
-def is_read_replica(member: SeenMember) -> bool:
-    """Return whether a member is a learner that serves clients. Other learners refuse linearizable reads."""
-    has_read = member.contact is not None and member.contact.read_s is not None
-    has_lag = member.metrics is not None and member.metrics.replica_lag_s is not None  # needs no login
-    return member.is_learner and (has_read or has_lag)
 
 
 def describe_replicas(seen: Observations) -> Iterator[str]:
