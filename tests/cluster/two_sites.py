@@ -290,7 +290,6 @@ def _fail_over(sites: TwoSites) -> dict[str, float]:
     for member in sites.second:
         sites.stop_member(member)
     sites.recover(chosen, chosen.name, "--in-place")
-    sites.set_aside(others)
     sites.boot(chosen)
     sites.ready(chosen)
     with sites.connect(chosen, timeout=SECONDS_MAX) as client:
@@ -300,6 +299,7 @@ def _fail_over(sites: TwoSites) -> dict[str, float]:
         assert reached <= kept
         missing = {b"loss/%07d" % number for number in writer.acknowledged} - kept
         assert min(missing) > max(kept)
+        sites.set_aside(others)
         sites.join_as_replicas(others)
         sites.promote(client, others)
 

@@ -319,8 +319,8 @@ def _next_steps(member: NewMember) -> list[str]:
     login = " and root's password in ETCD_ROOT_PASSWORD or a --join-password-file" if member.has_auth else ""
     start = f"Start this member with its usual settings, which must have {SHELL.command(flags)}."
     set_aside = (
-        "For each other member, run `etcdpyutl recover --data-dir=DIR --set-aside` with its --data-dir and "
-        "any --wal-dir. Add --new-disk if its directory is lost."
+        "Before another member starts, run `etcdpyutl recover --data-dir=DIR --set-aside` with its "
+        "--data-dir and any --wal-dir. Add --new-disk if its directory is lost."
     )
     join = f"Start the other members with --join={member.client_url or 'CLIENT-URL'}{login}."
     if not member.client_url:
@@ -333,7 +333,7 @@ def _next_steps(member: NewMember) -> list[str]:
         ]
     else:
         steps = [
-            f"Keep all members stopped, and recover no other one. {set_aside}",
+            f"Keep the other members stopped, and recover no other one. {set_aside}",
             f"{start} Remove --force-new-cluster if it is set. If it has moved, use its new URLs here and "
             "in --join, and store its new peer URL with `etcdpyctl member update`.",
         ]
