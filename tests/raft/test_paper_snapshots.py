@@ -1,5 +1,7 @@
 """Log compaction: paper section 7 and figure 13, thesis 5.1. Each test name is a rule."""
 
+from itertools import combinations_with_replacement, product
+
 import pytest
 
 from etcdpy.raft.messages import ConfState, HardState, Message, MessageType, Role, Snapshot
@@ -229,6 +231,29 @@ def test_if_the_log_has_the_snapshots_last_entry_it_is_kept_and_only_the_commit_
     ready = member.turn()
     assert ready.snapshot is None
     assert (member.node.commit, member.node.last_index, ready.messages[0].index) == (3, 4, 3)
+
+
+@pytest.mark.parametrize("length", range(4))
+def test_a_log_survives_a_snapshot_only_if_it_has_the_snapshots_last_entry(length: int) -> None:
+    """Every log of this length, at every commit index, gets a snapshot of every index and term."""
+    logs = combinations_with_replacement((1, 2, 3), length)
+    for case in product(logs, range(length + 1), range(1, length + 3), (1, 2, 3, 4)):
+        terms, commit, index, term = case
+        has_entry = index <= length and terms[index - 1] == term
+        if index <= commit and not has_entry:
+            continue  # no leader contradicts a committed entry
+        member = member_with(1, THREE, *terms, commit=commit)
+        answers(member)
+        message = snapshot_message(index, term)
+        member.node.step(message)
+        commit = max(commit, index)
+        assert answers(member) == [Message(MessageType.APP_RESP, from_=1, to=2, term=9, index=commit)], case
+        kept = log_of(*terms) if has_entry else []
+        assert (member.disk.entries, member.applied) == (kept, kept[:commit]), case
+        assert (member.disk.snapshot == message.snapshot) != has_entry, case
+        node = member.node
+        assert (node.commit, node.applied, node.term_at(index)) == (commit, commit, term), case
+        assert node.last_index == (length if has_entry else index), case
 
 
 def test_a_snapshot_without_this_member_in_its_configuration_is_ignored() -> None:
