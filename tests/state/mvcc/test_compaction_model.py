@@ -148,8 +148,15 @@ def stop_an_earlier_release(history: History) -> None:
     history.reopen()
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("interrupt", [crash, import_ours, import_etcds, stop_an_earlier_release])
+@pytest.mark.parametrize(
+    "interrupt",
+    [
+        crash,
+        stop_an_earlier_release,
+        pytest.param(import_ours, marks=pytest.mark.release),
+        pytest.param(import_etcds, marks=pytest.mark.release),
+    ],
+)
 def test_an_interrupted_compaction_leaves_the_same_records(history: History, interrupt) -> None:
     for _ in range(sized(60, 3000)):
         for _ in range(history.rng.choice((1, 1, 2))):

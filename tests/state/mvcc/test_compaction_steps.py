@@ -70,25 +70,28 @@ def test_the_next_compaction_removes_a_tombstone_and_its_index_entry(disk: Disk)
 @pytest.mark.land
 @pytest.mark.parametrize("flushed_steps", range(22))
 @pytest.mark.parametrize("lost_steps", [0, 2])
+@pytest.mark.parametrize(
+    ("revision", "kept"), [(10, [4, 7, 8, 10, 11]), (11, [7, 8, 11])], ids=["delete", "put"]
+)
 def test_compaction_resumes_after_a_crash_at_any_step(
-    disk: Disk, flushed_steps: int, lost_steps: int
+    disk: Disk, flushed_steps: int, lost_steps: int, revision: int, kept: list[int]
 ) -> None:
     write_history(disk)
-    disk.store.compact(11)
+    disk.store.compact(revision)
     for _ in range(flushed_steps):
         disk.store.compactor.step(2)
     disk.backend.flush()
     for _ in range(lost_steps):
         disk.store.compactor.step(2)
     store = disk.crash()
-    assert store.compact_revision == 11
-    assert store.compactor.is_pending == (store.compactor.finished_revision < 11)
+    assert store.compact_revision == revision
+    assert store.compactor.is_pending == (store.compactor.finished_revision < revision)
     while store.compactor.step(1):
         pass
-    assert records(disk) == [Revision(7), Revision(8), Revision(11), *(Revision(12, sub) for sub in range(3))]
-    assert store.compactor.finished_revision == 11
+    assert records(disk) == [Revision(main) for main in kept] + [Revision(12, sub) for sub in range(3)]
+    assert store.compactor.finished_revision == revision
     linked = [decode_revision(row) for row, _ in disk.backend.items(Bucket.LINKS)]
-    assert linked == [Revision(12, sub) for sub in range(3)]
+    assert linked == [record for record in records(disk) if record.main > revision]
     assert not disk.reopen().compactor.is_pending
 
 
