@@ -177,23 +177,37 @@ def test_no_power_cut_makes_a_start_fail() -> None:
 
 
 def test_no_series_of_power_cuts_makes_a_start_fail() -> None:
-    """The power also fails during starts and new segments, and after appends that asked for no fsync."""
+    """The power also fails during starts, new segments and new terms, and after appends without an fsync."""
+    corrected = 0
     for seed in range(sized(40, 3000)):
         rng, disk = random.Random(seed), SimDisk()
         Log.create(DIRECTORY, b"who", segment_bytes=8192, files=disk).close()
         promised: list[bytes] = []
+        promised_term = 0
         for _ in range(8):
             disk.syncs_left = rng.randrange(12)
             try:
                 log, recovered = Log.open(DIRECTORY, SnapshotRecord(), segment_bytes=8192, files=disk)
                 written = recovered.encoded
                 assert written[: len(promised)] == promised, seed
+                saved = recovered.hard_state
+                term = 0 if saved is None else saved.term
+                assert term >= promised_term, seed
+                if saved is not None:
+                    assert all(entry.Term <= term for entry in recovered.entries), seed
+                    corrected += not saved.vote  # each hard state below has a vote
                 while True:
                     last, sync = log.last_index, rng.random() < 0.5
                     sizes = rng.choices((10, 900), k=rng.randrange(4))
-                    entries = [Writer.entry(last + step, 1, size) for step, size in enumerate(sizes, 1)]
-                    log.append(entries, rng.choice((None, Writer.state(1, last))), sync=sync)
+                    is_new_term = not term or rng.random() < 0.5
+                    term += is_new_term
+                    entries = [Writer.entry(last + step, term, size) for step, size in enumerate(sizes, 1)]
+                    state = Writer.state(term, last) if is_new_term or rng.random() < 0.5 else None
+                    log.append(entries, state, sync=sync)
                     written += [entry for _, entry in entries]
-                    promised = list(written) if sync else promised
+                    if sync:
+                        promised = list(written)
+                        promised_term = term
             except PowerLost:
                 disk = disk.after_crash(rng)
+    assert corrected > 3
