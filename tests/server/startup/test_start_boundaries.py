@@ -16,8 +16,10 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_pb2 import ConfState, HardState
 from etcdpy.server.startup.bootstrap import DataDirectoryError, LostDatabase, bootstrap, layout
 from etcdpy.storage import wal
+from etcdpy.storage.backend import Bucket
 from tests.server.three_members import ThreeMembers, disk
 from tests.simulation.machine import SimDatabases
+from tests.support.memberships import MEMBERSHIPS, member_rows
 from tests.support.tiers import sized
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
@@ -216,13 +218,19 @@ def test_a_database_one_entry_before_the_snapshot_is_not_used(at_snapshot):
     assert start(twin).database == at_snapshot.member.applied_index
 
 
-def test_a_database_one_entry_after_the_log_needs_other_members(at_snapshot):
-    assert open_parts(crashed(at_snapshot, KEEPS_ALL), force_new_cluster=True).node.commit
+@pytest.mark.parametrize(("roles", "is_only_voter"), MEMBERSHIPS)
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_database_one_entry_after_the_log_needs_another_voter(at_snapshot, roles, is_only_voter, is_forced):
     twin = crashed(at_snapshot, KEEPS_ALL)
+    twin.machine.database.buckets[Bucket.MEMBERS] = member_rows(at_snapshot.member.member_id, roles)
+    if not is_forced or roles.startswith("voter"):
+        assert open_parts(crashed(twin, KEEPS_ALL), force_new_cluster=is_forced).node.commit
     twin.machine.database.index += 1
-    assert not open_parts(crashed(twin, KEEPS_ALL)).state.damage.is_found
-    with pytest.raises(DataDirectoryError, match="exceeds the last WAL entry index"):
-        open_parts(twin, force_new_cluster=True)
+    if is_only_voter or is_forced:
+        with pytest.raises(DataDirectoryError, match="exceeds the last WAL entry index"):
+            open_parts(twin, force_new_cluster=is_forced)
+    else:
+        assert not open_parts(twin).state.damage.is_found
 
 
 def test_a_database_without_its_log_is_refused(at_snapshot):
