@@ -14,6 +14,8 @@ from etcdpy.operations.offline.stopped_member import StoppedMember, read_member
 from etcdpy.server.base.scheduler import ROWS_MAX
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.bootstrap import HEAD_BYTES, IDENTITY_IDS, IDENTITY_KEY, Layout
+from etcdpy.state.cluster.ids import parse_id
+from etcdpy.state.cluster.member import decode_member
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.storage import bolt, wal
@@ -40,7 +42,7 @@ class DamageReport:
         records: the number of records that were checked, or None if the file is too damaged for that.
         applied_index: the last entry that the database includes, if known.
         identity: the ids of the member and its cluster as the database stores them, if known.
-        is_alone: whether the database lists exactly one member.
+        voters: the ids of the voters that the database lists.
     """
 
     findings: dict[Finding, None] = field(default_factory=dict)
@@ -48,7 +50,7 @@ class DamageReport:
     has_all_sums: bool = False
     applied_index: int | None = None
     identity: bytes | None = None
-    is_alone: bool = False
+    voters: list[int] = field(default_factory=list)
 
     def add(self, reason: object) -> None:
         self.findings[Finding(str(reason))] = None
@@ -77,7 +79,8 @@ def check_database(path: Path, report: DamageReport) -> None:
                     _check_keys(view, report)
                     if NAMES[Bucket.IDENTITY] in names:
                         report.identity = view.get(Bucket.IDENTITY, IDENTITY_KEY)
-                    report.is_alone = NAMES[Bucket.MEMBERS] in names and view.entries(Bucket.MEMBERS) == 1
+                    if NAMES[Bucket.MEMBERS] in names:
+                        _read_voters(view, report)
         except BadPages as error:
             report.add(f"{path}: {error}")
 
@@ -117,6 +120,14 @@ def _check_keys(view: Reader, report: DamageReport) -> None:
     report.applied_index = int.from_bytes(view.get(Bucket.META, CONSISTENT_INDEX) or b"", "big")
 
 
+def _read_voters(view: Reader, report: DamageReport) -> None:
+    rows = view.items(Bucket.MEMBERS)
+    try:
+        report.voters = [parse_id(key.decode()) for key, data in rows if not decode_member(data).is_learner]
+    except ValueError as error:
+        report.add(f"the membership cannot be decoded: {error}")
+
+
 def check_log(layout: Layout, report: DamageReport) -> None:
     """Read the log as a start does, and check that it continues the database."""
     try:
@@ -148,5 +159,5 @@ def _check_same_member(
             f"{layout.backend} is the database of member {other[0]:x} of cluster {other[1]:x}, but the log "
             f"in {layout.wal_dir} is that of member {ids[0]:x} of cluster {ids[1]:x}. Check --wal-dir"
         )
-    elif report.is_alone and applied_index > last_index:  # other members would send the missing entries
+    elif report.voters == [ids[0]] and applied_index > last_index:  # another voter would send the entries
         report.add(f"the database is at index {applied_index}, but the log ends at {last_index}")

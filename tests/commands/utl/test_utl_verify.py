@@ -16,6 +16,7 @@ from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.file_check import PageFile
 from tests.storage.wal.conftest import Writer
 from tests.support.bad_sector import bad_sector
+from tests.support.memberships import MEMBERSHIPS, member_rows
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -138,13 +139,26 @@ def test_database_of_another_member_is_a_finding(utl: Utl, data: Path) -> None:
     assert "is the database of member a of cluster b, but the log" in result.output
 
 
-def test_single_member_whose_log_ends_before_its_database_is_a_finding(utl: Utl, data: Path) -> None:
+@pytest.mark.parametrize(("roles", "is_only_voter"), MEMBERSHIPS)
+def test_only_voter_whose_log_ends_before_its_database_is_a_finding(utl, data, roles, is_only_voter):
     backend = Backend.open(data / "member/snap/db", sync=False)
+    own_id, _ = IDENTITY_IDS.unpack(backend.get(Bucket.IDENTITY, IDENTITY_KEY))
+    for key, value in member_rows(own_id, roles).items():
+        backend.put(Bucket.MEMBERS, key, value)
     backend.set_consistent(1000, backend.consistent_term)
     backend.close()
     result = utl.run("verify", data)
+    assert result.code == int(is_only_voter)
+    assert ("the database is at index 1000, but the log ends at" in result.output) == is_only_voter
+
+
+def test_member_that_cannot_be_decoded_is_a_finding(utl: Utl, data: Path) -> None:
+    backend = Backend.open(data / "member/snap/db", sync=False)
+    backend.put(Bucket.MEMBERS, b"a", b"{")
+    backend.close()
+    result = utl.run("verify", data)
     assert result.code == 1
-    assert "the database is at index 1000, but the log ends at" in result.output
+    assert "the membership cannot be decoded" in result.output
 
 
 def test_running_member_is_refused(utl: Utl, data: Path) -> None:
