@@ -107,7 +107,7 @@ type _OnReady = Callable[[Server], None] | None
 SWITCH_INTERVAL_S = 0.000_5
 # Requests create no reference cycles, so the default thresholds only waste time. But a collection stops the
 # event loop for 0.6 ms for each 1,000 objects that it visits. So the two young generations stay small, and a
-# full collection follows only after millions of new objects. With 6,000, the requests that are in flight would
+# full collection follows only after millions of new objects. With 6,000, the requests in flight would
 # start collections, which cost a put 3 %.
 GC_THRESHOLDS = (20_000, 0, 120)
 # Password hashing uses one thread per available CPU, up to this limit (about 600 logins per second).

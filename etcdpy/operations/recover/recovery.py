@@ -560,8 +560,8 @@ class Recovery:
             is_known = old.facts.name == chosen.name or are_related(chosen, old.facts)
             if old.facts.revision is None and not is_known:
                 yield (
-                    f"the last revision of {old.facts.name} cannot be read. If clients may have seen a "
-                    "higher one than the new member's, recover again with a larger --bump-revision"
+                    f"the last revision of {old.facts.name} cannot be read. Ignore this, unless clients have "
+                    "seen a revision above the new member's; then recover again with a larger --bump-revision"
                 )
 
     def _check_unknown_revisions(self, chosen: Facts) -> None:

@@ -316,13 +316,17 @@ def _next_steps(member: NewMember) -> list[str]:
     flags += [f"--data-dir={member.data_dir}"]
     if member.wal_dir:
         flags.append(f"--wal-dir={member.wal_dir}")
-    login = " and root's password in ETCD_ROOT_PASSWORD or a --join-password-file" if member.has_auth else ""
     start = f"Start this member with its usual settings, which must have {SHELL.command(flags)}."
     set_aside = (
         "Before another member starts, run `etcdpyutl recover --data-dir=DIR --set-aside` with its "
-        "--data-dir and any --wal-dir. Add --new-disk if its directory is lost."
+        "--data-dir and any --wal-dir. Add --new-disk if that directory does not exist."
     )
-    join = f"Start the other members with --join={member.client_url or 'CLIENT-URL'}{login}."
+    join = (
+        "Start the other members with their usual settings. If those have no --join, add "
+        f"--join={member.client_url or 'CLIENT-URL'}."
+    )
+    if member.has_auth:
+        join += " They need root's password in ETCD_ROOT_PASSWORD, its _FILE, or a --join-password-file."
     if not member.client_url:
         join += " CLIENT-URL is this member's --advertise-client-urls."
     if member.fenced is None:

@@ -7,7 +7,7 @@ from etcdpy.foundation.fsync import NO_ROOM
 from etcdpy.foundation.read_errors import is_unreadable
 
 # The log does not know the size of the cluster. A restored member would not fit the others' history.
-WAY_OUT = f"If the cluster has other members, {REPLACE}. If it is the only member, {RECOVER}."
+WAY_OUT = f"If the other members have a quorum, {REPLACE}. Otherwise, {RECOVER}."
 _START_OVER = f"Nothing was changed. {WAY_OUT}"
 
 

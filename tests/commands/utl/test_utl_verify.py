@@ -114,7 +114,7 @@ def test_unreadable_block_is_a_finding(utl: Utl, data: Path) -> None:
             result = utl.run("verify", data)
         assert result.code == 1
         assert "the disk cannot read" in result.output
-        assert "If it is the only member, run `etcdpyutl recover" in result.error_text
+        assert "Otherwise, run `etcdpyutl recover" in result.error_text
 
 
 def test_hole_in_the_log_is_a_finding(utl: Utl, data: Path) -> None:

@@ -271,8 +271,8 @@ def test_the_error_for_damage_has_file_offset_and_remedy(disk: Any, directory: P
     assert (refused.value.path, refused.value.offset) == (path, written.ends[0])
     assert str(path) in str(refused.value)
     assert f"offset {written.ends[0]}" in str(refused.value)
-    assert "If the cluster has other members, move this member's data away" in str(refused.value)
-    assert "If it is the only member, run `etcdpyutl recover" in str(refused.value)
+    assert "If the other members have a quorum, move this member's data away" in str(refused.value)
+    assert "Otherwise, run `etcdpyutl recover" in str(refused.value)
     with pytest.raises(CorruptRecord):
         snapshot_records(directory, files=disk)
 
