@@ -1,10 +1,20 @@
 """Watches deliver revisions that are too large for one response, or too slow for etcd to split."""
 
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
 
-from etcdpy.client import CompactedError, EtcdError, ResourceExhausted, Settings, op, prefix, rpcs
+from etcdpy.client import (
+    CompactedError,
+    EtcdError,
+    ResourceExhausted,
+    Settings,
+    Unavailable,
+    op,
+    prefix,
+    rpcs,
+)
 from etcdpy.proto import rpc_pb2 as pb
 from tests.client.loop_thread import unwrapped
 
@@ -106,7 +116,9 @@ def test_deletion_of_many_keys_arrives(connect_running, either_server):
         client.txn(then=[op.put(f"c/{number:020}", "") for number in range(first, first + 125)])
     watches = [one.watch(prefix("c/"), prev_kv=prev) for one in (client, limited) for prev in (False, True)]
     with limited.view(prefix("c/")) as view:
-        revision = client.delete(prefix("c/")).header.revision
+        revision = client.put("other", "").header.revision + 1
+        with suppress(Unavailable):  # on a busy machine, etcd stops waiting for its own delete
+            client.delete(prefix("c/"))
         assert [len(watch.next_batch(WAIT_S).events) for watch in watches] == [100_000] * 4
         view.wait_for_revision(revision, WAIT_S)
         assert len(unwrapped(view)) == 0
