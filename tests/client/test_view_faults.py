@@ -62,6 +62,6 @@ def test_views_are_exact_under_brief_faults(candidate_servers):
     run(candidate_servers, 1, KINDS[:2], ("kill_leader", "compact"))
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.explore)])
 def test_views_are_exact_under_all_faults(either_servers, seed):
     run(either_servers, seed, KINDS, FAULTS * 2)
