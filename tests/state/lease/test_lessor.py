@@ -273,6 +273,18 @@ def test_checkpoint_batches_are_limited(primary: Lessor) -> None:
     assert [len(primary.checkpoints_due(301.0)) for _ in range(3)] == [1024, 477, 0]
 
 
+@pytest.mark.parametrize("checkpoints", [(20,), (20, 0), (0, 20), (300, 20), (20, 0, 300)])
+def test_a_restart_finds_the_last_checkpoint(lessor: Lessor, backend: Any, checkpoints) -> None:
+    lessor.grant(1, 320)
+    for remaining in checkpoints:
+        lessor.checkpoint(1, remaining)
+    again = Lessor(backend, TTL_MIN_S)
+    again.load([])
+    while again.load_some():
+        pass
+    assert [lease.remaining_ttl for lease in again.leases()] == [checkpoints[-1]]
+
+
 def test_leases_survive_a_restart(lessor: Lessor, backend: Any) -> None:
     lessor.grant(1, 10)
     lessor.grant(2**62, 600)

@@ -1,5 +1,6 @@
 """What delays a compaction, what ends such a delay, and the compaction of a replay."""
 
+from itertools import permutations
 from typing import TYPE_CHECKING
 
 import pytest
@@ -30,6 +31,22 @@ def test_only_responses_at_older_revisions_hold_up_a_compaction(disk: Disk) -> N
     )
     compactor.break_holds()
     assert (compactor.responses(), compactor.is_held) == (["new"], False)
+
+
+@pytest.mark.parametrize("order", list(permutations((2, 3, 4))))
+def test_queued_compactions_remove_nothing_that_a_hold_needs(disk: Disk, order: tuple[int, ...]) -> None:
+    store = disk.store
+    holds = {}
+    for revision in (2, 3, 4, 5):
+        disk.put(b"a")
+        holds[revision] = store.hold(revision)
+    for revision in (3, 4, 5):
+        store.compact(revision)
+    for revision in order:
+        holds.pop(revision).release()
+        for _ in range(50):
+            store.compactor.step()
+        assert len(list(disk.backend.items(Bucket.KEY))) == 6 - min(holds)
 
 
 def test_nothing_is_removed_during_a_snapshot(disk: Disk) -> None:
