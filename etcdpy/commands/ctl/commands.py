@@ -565,7 +565,6 @@ ROOT: Final = Command(
             "Acquires a named lock",
             lambda: lock.lock,
             flags.LOCK,
-            long=help_texts.LOCK,
             title=CONCURRENCY,
         ),
         _command(

@@ -72,11 +72,6 @@ USAGE_EXAMPLES: Final = f"""  # The largest prefixes and keys
   # Keys like user:17:name, as JSON
   {NAME} usage --separator=: -w json"""
 
-LOCK: Final = """Acquires a named lock, and holds it while the command runs, or else until Ctrl-C.
-
-If the lock is lost, the exit code is 1. The command's process group then gets SIGTERM, and SIGKILL 2 s
-later. On Windows, the command and its children are killed at once."""
-
 TOP: Final = """Shows who uses the cluster now, summed over its members, with the heaviest first.
 
 On a terminal, the report refreshes until Ctrl-C. The members count only while the command runs. With
