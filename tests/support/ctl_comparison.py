@@ -194,12 +194,21 @@ class CtlComparison:
         """Run a step and return a report of the outputs that differ."""
         output = self.play(step)
         names = list(output)
+        # A server can flush or propose between the runs of the two programs. Such a step only reads.
+        while step.state and not is_pairwise_equal(output) and (again := self.play(step)) != output:
+            output = again
         pairs = [(names[0], names[1]), (names[0], names[2]), (names[2], names[3])]
         report = ""
         for (left, right), mask in zip(pairs, (str, without_state if step.state else str, str), strict=True):
             if mask(output[left]) != mask(output[right]):
                 report += f"=== {left}\n{output[left]}=== {right}\n{output[right]}"
         return report
+
+
+def is_pairwise_equal(output: dict[str, str]) -> bool:
+    """Return whether both programs have printed the same for each server."""
+    texts = list(output.values())
+    return texts[::2] == texts[1::2]
 
 
 def without_state(text: str) -> str:
