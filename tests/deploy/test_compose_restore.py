@@ -312,7 +312,7 @@ def test_second_restore_exceeds_and_fences_the_data_of_any_volume(flags, own_sta
 
     done = restore(project, *flags[1:], source=flags[0])
     assert done.returncode == 0, done.stderr
-    assert int(re.search(r"new cluster, at revision (\d+)", done.stdout)[1]) > 2_000_000_000
+    assert int(re.search(r"new cluster, at revision (\d+)", done.stdout)[1]) > 2 * REVISION_MARGIN
     assert old_id in member_ids(project / "m1", Bucket.MEMBERS_REMOVED)
 
 
