@@ -29,8 +29,9 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.release
 
 
-# What a member keeps, up to a limit: the raft log, the v2 history, tokens, hashes and parsed headers.
-KEPT = {"Entry", "Event", "NodeView", "AuthInfo", "CompactionHash", "Route"}
+# What a member keeps, up to a limit: the raft log, the v2 history, tokens, hashes, parsed headers and the
+# trail of digests.
+KEPT = {"Entry", "Event", "NodeView", "AuthInfo", "CompactionHash", "Route", "_OtherDigests"}
 # Pools and timers hold a few objects. A round has about 100 connections and 200 calls for each member, and
 # the long form has enough rounds to show a leak in a single one of them.
 SLACK_OBJECTS = 40

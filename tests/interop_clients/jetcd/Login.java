@@ -31,10 +31,10 @@ final class Login {
                 long first = put(kv);
                 Driver.done("permissions_checked");
 
-                // Setting a password invalidates the user's tokens.
+                // Setting a password invalidates the user's tokens. etcdpy also ends the watch's stream, so
+                // jetcd has to log in again and resume the watch.
                 Driver.result(auth.userChangePassword(Driver.bytes("ann"), Driver.bytes("right")));
                 watch.checkEvents(List.of(first, put(kv)));
-                watch.checkUninterrupted();
                 Driver.done("token_replaced");
             }
         }
