@@ -274,9 +274,11 @@ class Request(ABC):
         A page's GET to its own origin has no Origin header. It does have Accept-Language, which a page cannot
         remove. Node's `fetch` sends that too, but adds Sec-Fetch-Mode. Browsers add that header only over TLS
         and for `localhost` or a loopback address, where the origin cannot be another site.
+        Chromium's headless shell sends no language, but its User-Agent, which a page cannot change, names it.
         """
         headers = self.headers
-        return "origin" in headers or ("accept-language" in headers and "sec-fetch-mode" not in headers)
+        is_browser = "accept-language" in headers or "HeadlessChrome/" in headers.get("user-agent", "")
+        return "origin" in headers or (is_browser and "sec-fetch-mode" not in headers)
 
     @property
     def remote(self) -> str:
