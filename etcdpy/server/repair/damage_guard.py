@@ -196,7 +196,8 @@ class DamageGuard(Guard):
         values, compared, written, returned = ranges_read(request)
         read = compared + [(key, range_end) for key, range_end, _ in returned]
         bad_keys = [key for key, range_end in read if key and not range_end and store.has_bad_entry(key)]
-        bad_keys += [key for key, range_end in written if key and not range_end and not store.can_write(key)]
+        single_keys = [key for key, range_end in written if key and not range_end]
+        bad_keys += [key for key in single_keys if not store.can_write(key, may_block=True)]
         for key in bad_keys:
             member.note_damage(Finding(BAD_ENTRY, key))
         has_ranges = any(range_end for _, range_end in compared + written)

@@ -152,20 +152,21 @@ class Store:
             return True
         return not self.checks_compares and not self.can_write(key, entry)
 
-    def can_write(self, key: bytes, entry: bytes | None = None) -> bool:
+    def can_write(self, key: bytes, entry: bytes | None = None, *, may_block: bool = False) -> bool:
         """Return True if a put or a delete of one key can be proposed without a further check of the index.
 
-        A member with peers checks when it applies the write. A cold file is not read, which could block.
+        A member with peers checks when it applies the write.
 
         Args:
             entry: the key's entry, or b"" for none, if the caller has just looked it up.
+            may_block: whether to read a cold file. Only then does False prove damage.
         """
         if self.checks_compares or key in self.checked_entries:
             return True
         backend = self.backend
         try:
             if entry is None:
-                if backend.is_cold:
+                if backend.is_cold and not may_block:
                     return False
                 entry = backend.get(_INDEX, key)
                 if entry is None or len(entry) <= TOMBSTONE_BYTES:
