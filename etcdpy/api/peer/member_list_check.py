@@ -43,7 +43,8 @@ async def _compare(member: Member, client: HttpClient, url: str) -> bool:
             raise BootstrapError(
                 f"this member and {url} disagree about the members {ids}, because they have applied the log "
                 f"with different values of --max-learners. Run `etcdpyctl member remove {member.member_id:x}`"
-                ", delete this member's data, and add it again with the value that the others have"
+                ", delete this member's data, and add it again with the value that the others have. If it "
+                "had that value, first restart them with --snapshot-count=1 --snapshot-catchup-entries=1"
             )
     return theirs is not None
 

@@ -12,6 +12,7 @@ import pytest
 from etcdpy.client import Client, rpcs
 from etcdpy.operations.doctor.rules.remedies import RECOVER
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.testing.cluster import MemberFailed
 from etcdpy.testing.ports import free_ports
 from tests.operations.doctor.stage import IMPATIENT, QUOTA, change_auth_revision, finding, wait_for
 from tests.support.application import Application
@@ -151,7 +152,7 @@ def test_a_corrupt_member_is_replaced(own_stage):
     application = own_stage.stack.enter_context(Application(patient.cluster.endpoints))
     patient.cluster.change_value(wrong, b"written/0" * 5, b"changed/0" * 5)
     patient.raise_alarm(pb.CORRUPT, wrong)
-    report = patient.examine("alarm-corrupt different-data")
+    report = patient.examine("alarm-corrupt outvoted-member")
     patient.cluster.move_leader(patient.first)
     patient.replace(wrong, patient.first)
     patient.examine("alarm-corrupt", "--hash")
@@ -211,16 +212,11 @@ def test_a_member_that_has_replayed_a_refused_learner_is_replaced(own_stage):
         for member in right:
             patient.write(member)
             cluster.restart(member, "--max-learners=1")
-        # The new member replays that entry, and then has no place for itself.
+        # The new member replays that entry with the limit of today.
         patient.replace(wrong, patient.first)
-        cluster.wait_ready(wrong)
-        (learner,) = (
-            one
-            for one in patient.client.call(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True)).members
-            if one.isLearner
-        )
-        eventually(lambda: patient.client.member_promote(learner.ID))
-        remedy = finding(patient.examine("different-members"), "different-members")["remedy"]
+        with pytest.raises(MemberFailed, match="disagree about the members") as refused:
+            cluster.wait_ready(wrong)
+        remedy = str(refused.value).rpartition("disagree about the members")[2]
         for member in right:
             cluster.restart(member, *re.findall(r"--snapshot-[\w-]+=1", remedy))
         shutil.rmtree(cluster.directory / f"{wrong.name}.old")
