@@ -83,7 +83,7 @@ def check_row(view: Layers | Reader, key: bytes, entry: bytes) -> None:
     record = entry if len(entry) == TOMBSTONE_BYTES else entry[:REVISION_BYTES]
     data = view.unchecked_record(record)
     if data is None:
-        if _is_tombstone(entry):  # a compaction may have removed it
+        if has_tombstone_form(entry):  # a compaction may have removed it
             return
     elif record_key(data) == key:
         return
@@ -98,6 +98,6 @@ def check_row(view: Layers | Reader, key: bytes, entry: bytes) -> None:
 _CHECK_ROW: Final = check_row
 
 
-def _is_tombstone(entry: bytes) -> bool:
-    """Return whether an entry has the form of one. A damaged length of the key shifts the entry."""
+def has_tombstone_form(entry: bytes) -> bool:
+    """Return whether an entry has the form of a tombstone. A damaged length of the key shifts the entry."""
     return entry[8:9] == b"_" and entry[REVISION_BYTES:] == TOMBSTONE_MARK

@@ -10,7 +10,7 @@ whose revision has one more bit.
 from functools import partial
 from typing import Final
 
-from etcdpy.state.mvcc.index_borders import check_row, find_entry
+from etcdpy.state.mvcc.index_borders import check_row, find_entry, has_tombstone_form
 from etcdpy.state.mvcc.key_index import (
     BAD_ENTRY,
     TOMBSTONE_BYTES,
@@ -113,6 +113,8 @@ def check_not_lowered(backend: Backend, key: bytes, tombstone: bytes, start: byt
 
     The tombstone must be the key's last entry before `end`. A recent `start` needs hardly any lookups.
     """
+    if not has_tombstone_form(tombstone):
+        raise BackendCorrupt(BAD_ENTRY)
     main = main_of(tombstone)
     last = main_of(end)
     bit = 1 << max(main_of(start) - main - 1, 0).bit_length()

@@ -178,6 +178,17 @@ def wrong_answers(disk, asked, flips):
     return wrong, errors
 
 
+def test_a_wrong_length_of_a_deleted_key_hides_it_from_no_old_list(disk):
+    """LMDB then takes other bytes of the page for the key's tombstone."""
+    fill(disk, SHORT)
+    disk.backend.flush_sync()
+    data = disk.path.read_bytes()
+    rows = [key + entry for key, entry in disk.backend.items(Bucket.INDEX) if len(entry) == TOMBSTONE_BYTES]
+    flips = [(data.index(b"\2\0" + row), bit) for row in rows for bit in range(8)]
+    wrong, errors = wrong_answers(disk, [partial(listed, key=b"a", range_end=b"z", revision=6)], flips)
+    assert (wrong, errors > 0) == ([], True)
+
+
 @pytest.mark.release
 @pytest.mark.parametrize("bucket", [Bucket.INDEX, Bucket.LINKS])
 @pytest.mark.parametrize("kind", ["short keys", "long keys", "earlier release"])
