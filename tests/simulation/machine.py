@@ -478,7 +478,8 @@ class Process:
 
     def _check_flushed(self) -> None:
         database = self.machine.database
-        if not database.is_faulty:
+        is_untouched = not (database.index or database.digest)  # even a start writes a row
+        if not database.is_faulty and not is_untouched:
             self.world.store_checker.flushed(self.machine.id, database)
             self.world.raft_checker.check_flushed_term(self.machine.id, database.index, database.term)
 
