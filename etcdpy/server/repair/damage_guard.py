@@ -193,6 +193,9 @@ class DamageGuard(Guard):
         member = self._member
         damage = member.state.damage
         store = member.state.store
+        if store.backend.is_cold and not is_permitted():  # its pages have not been fetched
+            done(None)
+            return
         values, compared, written, returned = ranges_read(request)
         read = compared + [(key, range_end) for key, range_end, _ in returned]
         bad_keys = [key for key, range_end in read if key and not range_end and store.has_bad_entry(key)]

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from etcdpy.client import op, prefix
+from etcdpy.client import EtcdError, op, prefix
 from etcdpy.server.startup import databases
 from tests.server.running_member import running
 
@@ -25,5 +25,13 @@ def test_an_unread_index_entry_is_not_taken_for_damage(tmp_path, monkeypatch):
             await client.txn(then=[op.put("k/3", "v"), op.delete("k/4")])
             assert (await client.get(prefix(""))).count == 9
             assert server.member.state.damage.is_healthy
+
+            # A write without permission gets no fetch, so it must not read the index either.
+            await client.user_add("root", "password")
+            await client.user_grant_role("root", "root")
+            await client.auth_enable()
+            with pytest.raises(EtcdError, match="user name is empty"):
+                await client.put("k/5", "v")
+            assert b"k/5" not in server.member.state.store.checked_entries
 
     asyncio.run(scenario())
