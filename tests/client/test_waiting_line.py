@@ -4,6 +4,7 @@ import asyncio
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing
 
 import grpc
 import pytest
@@ -263,3 +264,19 @@ def test_waiter_whose_watch_is_silent_gets_its_turn(shared_server, other, monkey
             return (await waiter).value
 
     assert asyncio.run(main()) == b"a"
+
+
+def test_observer_whose_watch_is_silent_sees_the_next_leader(shared_server, other, monkeypatch):
+    monkeypatch.setattr(waiting_line, "RECHECK_S", 0.05)
+
+    async def main(election):
+        async with shared_server.async_client(timeout=WAIT_S) as client, asyncio.timeout(WAIT_S):
+            client._watch_stream._handle_events = lambda *_: None
+            async with aclosing(client.election("e").observe()) as leaders:
+                first = await anext(leaders)
+                election.proclaim("second")
+                return first.value, (await anext(leaders)).value
+
+    with other.election("e") as election:
+        election.campaign("first")
+        assert asyncio.run(main(election)) == (b"first", b"second")

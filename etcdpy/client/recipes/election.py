@@ -1,16 +1,18 @@
 """Leader election: at most one candidate leads at a time, and any client can observe the leader."""
 
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import replace
 
 from etcdpy.client import op
-from etcdpy.client.errors import CompactedError, NotHeld
+from etcdpy.client.errors import CompactedError, EtcdError, NotHeld
 from etcdpy.client.keys import as_bytes, prefix
+from etcdpy.client.recipes import waiting_line
 from etcdpy.client.recipes.lock_queue import QueueEntry
 from etcdpy.client.sync_async import AsyncResource, SyncResource, sync_or_async, sync_or_async_iterator
 lazy from etcdpy.client.results import Event, Header, KeyValue
+lazy from etcdpy.client.watch import BaseWatch
 
 
 class BaseElection(QueueEntry):
@@ -80,13 +82,27 @@ class BaseElection(QueueEntry):
                         last_revision = leader.mod_revision
                         yield header, leader
                     while not pending:
-                        pending.extend((await watch._next_batch(None)).events)
+                        pending.extend(await self._next_events(watch, candidates))
                     header = replace(header, revision=pending[0].revision)
                     _apply_revision(pending, candidates)
-            except CompactedError:
+            except CompactedError, TimeoutError:
                 continue  # read the candidates again
             finally:
                 watch._cancel()
+
+    async def _next_events(self, watch: BaseWatch, candidates: dict[bytes, KeyValue]) -> Sequence[Event]:
+        """Wait for events. Raise TimeoutError if the watch has missed some, as behind etcd's gRPC proxy."""
+        is_behind = False
+        while True:
+            try:
+                return (await watch._next_batch(waiting_line.RECHECK_S)).events
+            except TimeoutError:
+                if is_behind:  # until now, the events could have been on their way
+                    raise
+            with suppress(EtcdError):  # the watch outlasts an outage, and reports any other error itself
+                found = await self._client._run(op.get(prefix(self._prefix), keys_only=True))
+                known = {(kv.key, kv.mod_revision) for kv in candidates.values()}
+                is_behind = {(kv.key, kv.mod_revision) for kv in found.kvs} != known
 
 
 def _apply_revision(events: deque[Event], candidates: dict[bytes, KeyValue]) -> None:
