@@ -15,7 +15,7 @@ index, which may have unreadable pages. A single member always checks the index 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import chain
+from itertools import chain, zip_longest
 
 from etcdpy.foundation.advice import RECOVER_LAST_COPY, SEE_RECOVERY, fit_to_place
 from etcdpy.proto.wire.key_values import key_of
@@ -43,6 +43,9 @@ lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.state.mvcc import Store
 
 type Checked = Callable[[Exception | None], None]
+
+# A nested Txn may have 100,000 keys, and only those of its first step have been fetched.
+KEYS_AT_ONCE = 256
 
 HALTED = (
     "the database is damaged, and the member has halted; if it has the last copy, "
@@ -198,14 +201,11 @@ class DamageGuard(Guard):
             return
         values, compared, written, returned = ranges_read(request)
         read = compared + [(key, range_end) for key, range_end, _ in returned]
-        bad_keys = [key for key, range_end in read if key and not range_end and store.has_bad_entry(key)]
-        single_keys = [key for key, range_end in written if key and not range_end]
-        bad_keys += [key for key in single_keys if not store.can_write(key, may_block=True)]
-        for key in bad_keys:
-            member.note_damage(Finding(BAD_ENTRY, key))
+        is_large = len(read) + len(written) > KEYS_AT_ONCE
+        bad_keys = [] if is_large else self._find_bad_keys(store, read, written)
         has_ranges = any(range_end for _, range_end in compared + written)
         # A request without permission reads nothing when it is applied, and must learn nothing here.
-        if not ((values or has_ranges or damage.is_found) and is_permitted()):
+        if not ((values or has_ranges or is_large or damage.is_found) and is_permitted()):
             done(None)
             return
         if damage.is_found:
@@ -220,10 +220,29 @@ class DamageGuard(Guard):
             else:
                 done(error)
 
+        steps = [self._check_entries(store, read, written)] if is_large else []
         if isinstance(request, DecodedTxn) and any(range_end for _, range_end in compared):
-            self._check_some(store, _compare_ranges(store, request), check_rest)
+            steps.append(_compare_ranges(store, request))
+        if steps:
+            self._check_some(store, chain(*steps), check_rest)
         else:
             self.check_write(values, keys, done)
+
+    def _find_bad_keys(self, store: Store, read: list[KeyRange], written: list[KeyRange]) -> list[bytes]:
+        """Report and return the single keys whose index entries are damaged."""
+        bad_keys = [key for key, range_end in read if key and not range_end and store.has_bad_entry(key)]
+        single_keys = [key for key, range_end in written if key and not range_end]
+        bad_keys += [key for key in single_keys if not store.can_write(key, may_block=True)]
+        for key in bad_keys:
+            self._member.note_damage(Finding(BAD_ENTRY, key))
+        return bad_keys
+
+    def _check_entries(self, store: Store, read: list[KeyRange], written: list[KeyRange]) -> Iterator[int]:
+        """Look for a bad key in steps. Raises DataLoss."""
+        for one_read, one_written in zip_longest(read, written, fillvalue=(b"", b"")):
+            if bad_keys := self._find_bad_keys(store, [one_read], [one_written]):
+                raise _damaged_entry(bad_keys[0])
+            yield 2
 
     def check_write(self, values: list[KeyRange], keys: list[KeyRange], done: Checked) -> None:
         state = self._member.state
@@ -254,6 +273,8 @@ class DamageGuard(Guard):
                     return
         except READ_ERRORS as error:
             done(self.explain(error))
+        except DataLoss as error:
+            done(error)
         else:
             done(None)
 
