@@ -141,6 +141,23 @@ def test_revisions_keep_sharing_responses_until_the_load_ends(bench):
     assert bench.batches[watcher] == [10, 9, 9, 9, 6] + [1] * 6
 
 
+@pytest.mark.parametrize(
+    ("streams", "on_each", "rate", "is_merged"),
+    [(10, 100, 200, True), (10, 100, 70, False), (50, 20, 200, False), (1, 40, 400, False)],
+)
+def test_a_steady_load_is_merged_if_clients_could_not_read_it(bench, streams, on_each, rate, is_merged):
+    for stream in [Stream(bench) for _ in range(streams)]:
+        for watch_id in range(on_each):
+            watcher = bench.hub.watch(b"a", watch_id=watch_id, sink=stream)
+    for _ in range(rate // 2):
+        bench.put(b"a")
+        bench.wait(1 / rate)
+    bench.wait(1)
+    sizes = bench.batches[watcher]
+    assert sum(sizes) == rate // 2
+    assert len(sizes) <= 15 if is_merged else set(sizes) == {1}
+
+
 def test_a_pause_does_not_merge_what_is_no_backlog(bench):
     watcher = bench.watch(b"a", 1000)
     bench.put_at_once(b"a", 10)

@@ -17,6 +17,8 @@ BACKLOG_RESPONSES: Final = 512
 PAUSE_S: Final = 0.1
 # etcd sends about this many responses during a pause, and Go's client reads few more.
 HEAVY_RESPONSES: Final = 8192
+# With this many watchers on each stream, a few revisions overflow etcd's queue. So it merges any heavy load.
+CROWD_WATCHERS: Final = 32
 
 
 def is_backlog(revisions: int, watchers: int, on_a_stream: int) -> bool:

@@ -10,6 +10,7 @@ outrun the steps. For a group with a backlog, the first batch therefore *absorbs
 That removes the backlog, but not the load that has caused it, and a client needs several times as long for a
 response as we do. So the group is also *paused*: its new batches join the queue together, after `PAUSE_S`.
 The pauses continue while each of them collects a backlog of more than `HEAVY_RESPONSES`.
+If we keep up with such a load, its backlog waits in the clients, unseen. So the rate alone pauses a crowd.
 
 A progress response tells a client that it has all events up to a revision. It must not overtake them, so
 progress requests wait in the same queue.
@@ -18,7 +19,7 @@ progress requests wait in the same queue.
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.watch.backlog import HEAVY_RESPONSES, is_backlog
+from etcdpy.state.mvcc.watch.backlog import BACKLOG_REVISIONS, CROWD_WATCHERS, HEAVY_RESPONSES, is_backlog
 from etcdpy.state.mvcc.watch.events import EncodedEvents
 from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, Cause, WatcherState
 
@@ -97,14 +98,14 @@ class _Pause:
     """The batches of a paused group.
 
     Attributes:
-        revisions: their number, including any that a progress request has sent early.
+        revisions: their number, plus those that caused the pause or that a progress request has sent early.
     """
 
     __slots__ = ("batches", "revisions")
 
-    def __init__(self) -> None:
+    def __init__(self, revisions: int) -> None:
         self.batches: list[_Batch] = []
-        self.revisions = 0
+        self.revisions = revisions
 
 
 class _ProgressCheck:
@@ -137,6 +138,7 @@ class Outbox:
         self.on_backlog = on_backlog
         self.on_pause: Callable[[], None] | None = None
         self._paused: dict[WatcherGroup, _Pause] = {}
+        self._recent: dict[WatcherGroup, int] = {}  # the revisions of large groups during this `PAUSE_S`
         self._last: dict[WatcherGroup, _Batch] = {}  # of those queued since the last progress request
         self._queue: deque[_Batch | _ProgressCheck] = deque()
         self._awaited: _Batch | _ProgressCheck | None = None  # see `blocks_catch_up`
@@ -191,9 +193,26 @@ class Outbox:
         pause = self._paused.get(group)
         if pause is None:
             self._queue.append(batch)
+            if len(batch.watchers) >= CROWD_WATCHERS and group.unsent_revisions < BACKLOG_REVISIONS:
+                self._count_recent(group)
         else:
             pause.batches.append(batch)
             pause.revisions += 1
+
+    def _count_recent(self, group: WatcherGroup) -> None:
+        """Count a revision of a large group without a backlog. Pause a crowd whose load is heavy."""
+        if self._start_timer():
+            revisions = self._recent.get(group, 0) + 1
+            self._recent[group] = revisions
+            is_heavy = revisions >= BACKLOG_REVISIONS and revisions * len(group.watchers) > HEAVY_RESPONSES
+            if is_heavy and group.fewest_on_a_stream() >= CROWD_WATCHERS:
+                self._paused[group] = _Pause(revisions)
+
+    def _start_timer(self) -> bool:
+        """Have `end_pause` called, unless it is due already. Return False if nobody would call it."""
+        if self.on_pause is not None and not self._paused and not self._recent:
+            self.on_pause()
+        return self.on_pause is not None
 
     def _find_backlog(self, group: WatcherGroup, revisions: int) -> bool:
         """Return whether a number of revisions is a backlog. If so, all unsent ones may share responses."""
@@ -204,10 +223,8 @@ class Outbox:
 
     def _pause(self, group: WatcherGroup) -> None:
         """Collect the new batches of a group that has a backlog, unless nobody would end the pause."""
-        if self.on_pause is not None and group not in self._paused:
-            if not self._paused:
-                self.on_pause()
-            self._paused[group] = _Pause()
+        if group not in self._paused and self._start_timer():
+            self._paused[group] = _Pause(0)
 
     def queue_paused(self) -> None:
         """Move the batches of the paused groups to the queue."""
@@ -222,6 +239,7 @@ class Outbox:
         self.queue_paused()
         ended = self._paused
         self._paused = {}
+        self._recent = {}
         for group, pause in ended.items():
             is_heavy = pause.revisions * len(group.watchers) > HEAVY_RESPONSES
             if is_heavy and self._find_backlog(group, pause.revisions):
