@@ -85,6 +85,16 @@ def test_a_write_to_a_cold_database_releases_its_cost(bench, can_fetch):
     assert bench.call.client.write_bytes == 0
 
 
+@pytest.mark.parametrize("error", [None, DataLoss("damaged")])
+def test_a_write_counts_as_memory_while_it_is_checked(bench, error):
+    waiting = []
+    bench.member.guard.check_request = lambda _request, _is_permitted, done: waiting.append(done)
+    bench.send("put", WRITE)
+    assert bench.call.client.write_bytes > 0
+    waiting.pop()(error)
+    assert (bench.call.closed, bench.call.client.write_bytes) == (True, 0)
+
+
 def test_a_write_is_checked_after_its_fetch(bench):
     bench.make_cold()
     bench.send("put", WRITE)

@@ -51,6 +51,8 @@ class CheckedWrite:
         self._operation = operation
         self._data = data
         self._done = done
+        self._is_checked = False
+        self._waiting_cost = 0
         self._is_proposed = False
 
     def start(self) -> None:
@@ -85,8 +87,13 @@ class CheckedWrite:
 
     def _check(self) -> None:
         self._member.guard.check_request(self._operation, self._is_permitted, self._on_checked)
+        if not self._is_checked:
+            self._waiting_cost = self._call.client.start_write(len(self._data))
 
     def _on_checked(self, error: Exception | None) -> None:
+        self._is_checked = True
+        if self._waiting_cost:
+            self._call.client.end_write(self._waiting_cost)
         run_read(self._call, self._propose, error)
 
     def _propose(self) -> None:
