@@ -98,14 +98,16 @@ class _Pause:
     """The batches of a paused group.
 
     Attributes:
-        revisions: their number, plus those that caused the pause or that a progress request has sent early.
+        revisions: their number, including any that a progress request has sent early.
+        earlier: the revisions that were sent during the same `PAUSE_S`, before the pause.
     """
 
-    __slots__ = ("batches", "revisions")
+    __slots__ = ("batches", "earlier", "revisions")
 
-    def __init__(self, revisions: int) -> None:
+    def __init__(self, earlier: int = 0) -> None:
         self.batches: list[_Batch] = []
-        self.revisions = revisions
+        self.revisions = 0
+        self.earlier = earlier
 
 
 class _ProgressCheck:
@@ -224,13 +226,13 @@ class Outbox:
     def _pause(self, group: WatcherGroup) -> None:
         """Collect the new batches of a group that has a backlog, unless nobody would end the pause."""
         if group not in self._paused and self._start_timer():
-            self._paused[group] = _Pause(0)
+            self._paused[group] = _Pause()
 
     def queue_paused(self) -> None:
         """Move the batches of the paused groups to the queue."""
         for group, pause in self._paused.items():
             if pause.batches:
-                self._find_backlog(group, max(pause.revisions, group.unsent_revisions))
+                self._find_backlog(group, max(pause.earlier + pause.revisions, group.unsent_revisions))
                 self._queue.extend(pause.batches)
                 pause.batches = []
 
@@ -241,8 +243,10 @@ class Outbox:
         self._paused = {}
         self._recent = {}
         for group, pause in ended.items():
-            is_heavy = pause.revisions * len(group.watchers) > HEAVY_RESPONSES
-            if is_heavy and self._find_backlog(group, pause.revisions):
+            revisions = pause.earlier + pause.revisions
+            # A writer that waits for the events adds only one revision, and a pause would just slow it down.
+            is_heavy = pause.revisions > 1 and revisions * len(group.watchers) > HEAVY_RESPONSES
+            if is_heavy and self._find_backlog(group, revisions):
                 self._pause(group)
 
     def defer(self, watchers: list[Watcher], revision: int) -> None:
