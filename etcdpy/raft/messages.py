@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final
 
+from mypy_extensions import mypyc_attr
+
 
 class EntryType(IntEnum):
     """Type of a log entry. The values match raftpb. `codec` rejects raftpb's `EntryConfChangeV2`."""
@@ -106,6 +108,8 @@ CAMPAIGN_EARLY: Final = b"CampaignEarly"
 """Context of a vote request in an early election (see `early_election`). etcd ignores this context."""
 
 
+# The log keeps thousands of entries. If the garbage collector tracked them, they would start its collections.
+@mypyc_attr(acyclic=True)
 @dataclass(slots=True, init=False)
 class Entry:
     """A log entry. Once it is in the log, `encoded` holds its raftpb bytes for the WAL and the peers."""
