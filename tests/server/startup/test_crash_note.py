@@ -15,8 +15,10 @@ from tests.support.bad_sector import fail_with_eio
 pytestmark = pytest.mark.land
 
 
-@pytest.mark.parametrize("is_damaged", [False, True])
-def test_the_note_stays_until_a_check_passes(tmp_path, is_damaged):
+@pytest.mark.parametrize("part", ["", "record", "index"])
+def test_the_note_stays_until_a_check_passes(tmp_path, part):
+    """Each read notices a damaged record, so a member can run with one."""
+
     def start():
         return DatabaseFiles(Config.for_test(tmp_path), tmp_path / "db", lambda _: None, Logger.silent())
 
@@ -24,9 +26,12 @@ def test_the_note_stays_until_a_check_passes(tmp_path, is_damaged):
     txn = store.begin()
     txn.put(b"key", b"value")
     txn.end()
+    is_damaged = part == "index"
     if is_damaged:
         store.backend.delete(Bucket.INDEX, b"key")
     store.backend.close()
+    if part == "record":
+        (tmp_path / "db").write_bytes((tmp_path / "db").read_bytes().replace(b"value", b"other"))
     start().open().abandon()
 
     start().check_at_next_start("a reason")

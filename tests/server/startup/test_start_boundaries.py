@@ -1,11 +1,13 @@
 """A member starts from what a crash leaves after any change of its files, above all around snapshots.
 
 At a snapshot, its index, the commit index and the end of the log are often equal. The next write ends that
-state, so a crash at a random time rarely finds it. The last tests move the database one entry beyond what the
-log allows.
+state, so a crash at a random time rarely finds it. The later tests change the files or the settings of a
+member in that state.
 """
 
+import json
 import random
+from contextlib import nullcontext
 from copy import copy
 from dataclasses import dataclass, replace
 from types import SimpleNamespace
@@ -14,11 +16,30 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_pb2 import ConfState, HardState
-from etcdpy.server.startup.bootstrap import DataDirectoryError, LostDatabase, bootstrap, layout
+from etcdpy.raft.codec import encode_conf_change, encode_entry
+from etcdpy.raft.messages import ConfChange, ConfChangeType, Entry, EntryType
+from etcdpy.server.base.platform import Limits
+from etcdpy.server.core.origin import RESTORED_KEY
+from etcdpy.server.disk.log_writer import snapshot_record
+from etcdpy.server.snapshots import STORAGE_VERSION
+from etcdpy.server.startup.bootstrap import (
+    IDENTITY_IDS,
+    IDENTITY_KEY,
+    DataDirectoryError,
+    LostDatabase,
+    bootstrap,
+    layout,
+    read_cluster,
+)
+from etcdpy.server.startup.fence import FENCED_NAME, RECORD_NAME, Cause
+from etcdpy.state.cluster.bootstrap import BootstrapError
+from etcdpy.state.cluster.member import ChangeContext, MemberRecord, encode_context
+from etcdpy.state.cluster.membership import CLUSTER_VERSION_KEY
 from etcdpy.storage import wal
-from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend import BackendCorrupt, Bucket
 from tests.server.three_members import ThreeMembers, disk
-from tests.simulation.machine import SimDatabases
+from tests.simulation.disk import SimDisk
+from tests.simulation.machine import Database, SimDatabases
 from tests.support.memberships import MEMBERSHIPS, member_rows
 from tests.support.tiers import sized
 
@@ -48,6 +69,7 @@ def crashed(process, rng):
     machine = copy(process.machine)
     machine.disk = machine.disk.after_crash(rng)
     machine.database = machine.database.copy()
+    machine.database.is_unreadable = process.machine.database.is_unreadable
     machine.received = dict(machine.received)
     twin = copy(process)
     twin.machine = machine
@@ -240,3 +262,143 @@ def test_a_database_without_its_log_is_refused(at_snapshot):
         files.remove(wal_dir / name)
     with pytest.raises(DataDirectoryError, match="but there is no log"):
         open_parts(twin)
+
+
+def append_changes(twin, changes, committed):
+    """Append changes that the database lacks to the log, and commit the first `committed` of them."""
+    where, files = layout(twin.machine.config), twin.machine.disk
+    snapshot = next(wal.SnapshotFiles(where.snap_dir, files=files).valid_snapshots())
+    log, recovered = wal.Log.open(where.wal_dir, snapshot_record(snapshot), segment_bytes=4096, files=files)
+    state = recovered.hard_state
+    state.commit = log.last_index + committed
+    entries = [
+        (index, encode_entry(Entry(state.term, index, EntryType.CONF_CHANGE, encode_conf_change(change))))
+        for index, change in enumerate(changes, start=log.last_index + 1)
+    ]
+    log.append(entries, state.SerializeToString(), sync=True)
+    log.close()
+
+
+def other_voters(twin):
+    stored = read_cluster(twin.machine.config, twin.world.log, twin.machine.disk, SimDatabases(twin))
+    return {member.id for member in stored.other_voters}
+
+
+@pytest.mark.parametrize("committed", range(3))
+def test_a_forced_start_knows_the_changes_that_are_only_in_the_log(at_snapshot, committed, monkeypatch):
+    twin = crashed(at_snapshot, KEEPS_ALL)
+    monkeypatch.setattr("etcdpy.server.startup.bootstrap.DEFAULT_LIMITS", twin.platform.limits)  # small files
+    leaving, staying = (member.id for member in twin.machine.cluster.others)
+    context = encode_context(ChangeContext(MemberRecord(9, ("http://127.0.0.1:9",))))
+    changes = [
+        ConfChange(ConfChangeType.ADD_NODE, 9, context),
+        ConfChange(ConfChangeType.REMOVE_NODE, leaving),
+    ]
+    append_changes(twin, changes, committed)
+    assert other_voters(twin) == {9, staying, *([] if committed == 2 else [leaving])}
+
+    open_parts(twin, force_new_cluster=True)
+    assert not other_voters(crashed(twin, KEEPS_SYNCED))
+
+
+@pytest.mark.parametrize("is_outdated", [False, True])
+@pytest.mark.parametrize("changed", [(1, 0), (0, 1)], ids=["member", "cluster"])
+def test_a_database_with_other_ids_is_neither_used_nor_replaced(at_snapshot, changed, is_outdated):
+    """A recovered database has a low index, so it looks outdated beside the log from before."""
+    twin = crashed(at_snapshot, KEEPS_ALL)
+    machine = twin.machine
+    ids = IDENTITY_IDS.pack(machine.id ^ changed[0], machine.cluster.id ^ changed[1])
+    machine.database.buckets[Bucket.IDENTITY] = {IDENTITY_KEY: ids, RESTORED_KEY: b"origin"}
+    machine.database.index -= is_outdated
+    with pytest.raises(DataDirectoryError, match="is the database of member"):
+        open_parts(twin)
+    assert not machine.disk._open
+
+
+def test_data_of_a_later_version_is_refused(at_snapshot):
+    twin = crashed(at_snapshot, KEEPS_ALL)
+    twin.machine.database.buckets[Bucket.CLUSTER] = {CLUSTER_VERSION_KEY: b"4.0.0"}
+    with pytest.raises(DataDirectoryError, match="invalid downgrade"):
+        open_parts(twin)
+
+
+def test_a_start_removes_leftovers(at_snapshot):
+    twin = crashed(at_snapshot, KEEPS_ALL)
+    machine, snap_dir = twin.machine, layout(twin.machine.config).snap_dir
+    machine.disk.write(snap_dir / "tmp.snap", b"unfinished")
+    machine.database.buckets[Bucket.META] |= {STORAGE_VERSION: b"3.6.0"}
+    assert open_parts(twin).state.backend.get(Bucket.META, STORAGE_VERSION) is None
+    assert "tmp.snap" not in machine.disk.list_directory(snap_dir)
+
+
+def test_an_unreadable_database_gives_way_to_a_received_one_or_needs_a_peer(at_snapshot):
+    twin = crashed(at_snapshot, KEEPS_ALL)
+    twin.machine.database.is_unreadable = True
+    assert open_parts(crashed(twin, KEEPS_ALL)).state.damage.is_found
+    with pytest.raises(BackendCorrupt, match="No other member can replace"):
+        open_parts(crashed(twin, KEEPS_ALL), force_new_cluster=True)
+    twin.machine.received[at_snapshot.member.applied_index] = at_snapshot.machine.database
+    assert start(twin).database == at_snapshot.member.applied_index
+
+
+@pytest.mark.parametrize(("roles", "is_only_voter"), MEMBERSHIPS)
+def test_any_peer_can_repair_but_only_a_voter_can_replace(at_snapshot, roles, is_only_voter):
+    twin = crashed(at_snapshot, KEEPS_ALL)
+    machine = twin.machine
+    files = wal.SnapshotFiles(layout(machine.config).snap_dir, files=machine.disk)
+    snapshot = next(files.valid_snapshots())
+    snapshot.ClearField("data")
+    ids = snapshot.metadata.conf_state
+    ids.Clear()
+    for member_id, role in enumerate(roles.split(), start=machine.id):
+        (ids.voters if role == "voter" else ids.learners).append(member_id)
+    files.save(snapshot)
+    machine.database.is_unreadable = True
+    if roles != "voter":
+        assert open_parts(crashed(twin, KEEPS_ALL)).state.damage.is_found
+    with pytest.raises(BackendCorrupt, match="No other member" if is_only_voter else "To replace it"):
+        open_parts(twin, auto_maintenance=roles == "voter")
+
+
+@pytest.mark.parametrize("gave_way_to", ["", "ab"])
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_fenced_member_runs_only_if_a_peer_can_end_its_fence(at_snapshot, gave_way_to, is_forced):
+    twin = crashed(at_snapshot, KEEPS_ALL)
+    marker = json.dumps(Cause(gave_way_to)._asdict()).encode()
+    twin.machine.disk.write(layout(twin.machine.config).wal_dir / FENCED_NAME, marker)
+    with pytest.raises(BootstrapError) if gave_way_to or is_forced else nullcontext():
+        open_parts(twin, force_new_cluster=is_forced)
+
+
+def emptied(process):
+    twin = crashed(process, KEEPS_ALL)
+    twin.machine.disk, twin.machine.database = SimDisk(), Database()
+    twin.machine.disk.make_directory(layout(twin.machine.config).wal_dir)
+    return twin
+
+
+def test_a_new_log_lists_all_founders_despite_old_markers_and_the_force_flag(at_snapshot):
+    twin = emptied(at_snapshot)
+    files, wal_dir = twin.machine.disk, layout(twin.machine.config).wal_dir
+    for name in (FENCED_NAME, RECORD_NAME):
+        files.write(wal_dir / name, b"")
+    node = open_parts(twin, force_new_cluster=True).node
+    assert node.commit == node.last_index == 3
+    assert not {FENCED_NAME, RECORD_NAME} & set(files.list_directory(wal_dir))
+
+
+@pytest.mark.parametrize("join", [(), ("http://127.0.0.1:9",)])
+@pytest.mark.parametrize("is_new", [False, True])
+def test_a_founder_with_join_uses_pre_vote_until_the_first_election(at_snapshot, is_new, join):
+    """The other founders would take a higher term for the sign of an existing cluster."""
+    twin = emptied(at_snapshot) if is_new else crashed(at_snapshot, KEEPS_ALL)
+    node = open_parts(twin, pre_vote=False, join=join).node
+    assert node._core.config.pre_vote == (is_new and bool(join))
+
+
+@pytest.mark.parametrize(("count", "entries"), [(10_000, 5000), (9999, 5000), (10_000, 4999)])
+def test_either_flag_below_its_default_ends_the_catching_up_from_the_wal(at_snapshot, count, entries):
+    twin = crashed(at_snapshot, KEEPS_ALL)
+    twin.platform = replace(twin.platform, limits=Limits(segment_bytes=4096))
+    node = open_parts(twin, snapshot_count=count, snapshot_catchup_entries=entries).node
+    assert node._core.config.has_compacted_entries == ((count, entries) == (10_000, 5000))
