@@ -50,6 +50,25 @@ def test_what_a_start_reads_after_a_failed_fsync_survives_a_power_cut(
         assert found.encoded == recovered.encoded + writer.promised
 
 
+def test_a_failed_fsync_is_also_repeated_in_a_segment_without_entries(directory: Path) -> None:
+    for votes in range(1, 20):  # one of them is the first to reach a new sector
+        disk = SimDisk()
+        log = Log.create(directory, b"who", segment_bytes=1024, files=disk)
+        while not log.is_full:
+            Writer(log).batch(1, size=700)
+        for term in range(2, votes + 2):
+            log.append([], Writer.state(term, 0), sync=True)
+        disk.syncs_left, disk.fails_syncs = 0, True
+        with pytest.raises(LogFailed):
+            log.append([], Writer.state(99, 0), sync=True)
+        log.close()
+        disk.syncs_left = None
+        Log.open(directory, SnapshotRecord(), segment_bytes=1024, files=disk)
+        after = disk.after_crash(random.Random(1))
+        _, found = Log.open(directory, SnapshotRecord(), segment_bytes=1024, files=after)
+        assert (found.hard_state.term, found.discarded) == (99, None)
+
+
 def test_a_start_rewrites_only_the_end_of_the_log(
     disk: SimDisk, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

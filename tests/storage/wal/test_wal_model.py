@@ -111,6 +111,7 @@ class LogMachine:
 
     def release(self) -> None:
         segments = len(self.starts)
+        self.log.held_index = self.snapshot.index if self.term % 2 else 0  # needed anyway
         self.log.release_to(self.snapshot.index)
         assert len(self.starts) >= min(segments, SEGMENTS_MAX)
         assert len(self.starts) <= SEGMENTS_MAX or self.starts[1] > self.snapshot.index

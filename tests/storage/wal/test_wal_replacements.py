@@ -22,6 +22,7 @@ pytestmark = pytest.mark.land
 )
 def test_after_three_entries_of_which_the_first_is_committed(words, expected, unbroken_from):
     kept = set()
+    commit = 1
     replacements = Replacements(lambda first: kept.intersection_update(range(first)))
     for word in f"e1.2 e2.2 e3.2 {words}".split():
         index, term = map(int, word[1:].split("."))
@@ -29,6 +30,7 @@ def test_after_three_entries_of_which_the_first_is_committed(words, expected, un
             replacements.add_entry(index, term)
             kept.add(index)
         else:
-            replacements.add_snapshot(index, term, commit=1)
+            replacements.add_snapshot(index, term, commit)
+            commit = index
     replacements.finish()
     assert (sorted(kept), replacements.unbroken_from) == (expected, unbroken_from)

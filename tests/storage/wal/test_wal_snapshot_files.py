@@ -92,8 +92,9 @@ def test_old_files_are_purged(tmp_path: Path) -> None:
     files = SnapshotFiles(tmp_path)
     for index in range(1, 8):
         files.save(snapshot(index))
-    files.purge(0)
-    assert len(list(tmp_path.iterdir())) == 7
+    for keep in (0, 7, 8):
+        files.purge(keep)
+        assert len(list(tmp_path.iterdir())) == 7
     files.purge(3)
     assert sorted(path.name[17:33] for path in tmp_path.iterdir()) == [f"{index:016x}" for index in (5, 6, 7)]
     files.purge(3)
