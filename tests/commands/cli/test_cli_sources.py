@@ -124,6 +124,10 @@ def test_invalid_variables_are_refused_and_unknown_ones_logged() -> None:
     ]
 
 
+def test_a_password_keeps_its_spaces_and_quotes() -> None:
+    assert load_arguments(ETCD_JOIN_PASSWORD=' "tiger" \r').join_password == ' "tiger" '
+
+
 def test_passwords_are_not_logged() -> None:
     messages: list[DeferredLog] = []
     load([], {"ETCD_DISCOVERY_PASSWORD": "tiger"}, messages)
@@ -168,10 +172,14 @@ def test_listening_on_all_addresses_advertises_the_address_of_the_machine() -> N
         (message.message, message.fields) for message in messages
     ]
     assert load(arguments, {}, []).initial_advertise_peer_urls == ("http://localhost:2380",)
+    secure = load(["--listen-peer-urls=https://0.0.0.0:1"], {}, [], lambda: "192.0.2.7")
+    assert secure.initial_advertise_peer_urls == ("https://192.0.2.7:1",)
 
 
-def test_discovery_removes_the_default_initial_cluster() -> None:
+def test_discovery_removes_the_default_initial_cluster(tmp_path: Path) -> None:
     assert load_arguments("--discovery-srv=example.org").initial_cluster == ""
+    spelt_out = "discovery-srv: example.org\ninitial-cluster: default=http://localhost:2380"
+    assert load_text(tmp_path, spelt_out).initial_cluster == ""
     kept = load_arguments("--discovery-srv=example.org", "--initial-cluster=a=http://127.0.0.1:1")
     assert kept.initial_cluster == "a=http://127.0.0.1:1"
 

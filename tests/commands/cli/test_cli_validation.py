@@ -23,8 +23,18 @@ def error_of(*arguments: str) -> str:
     return str(caught.value)
 
 
-def test_defaults_are_allowed() -> None:
-    check(Config())
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "",
+        "--election-timeout=500",
+        "--election-timeout=50000",
+        "--tls-min-version=TLS1.3 --tls-max-version=TLS1.3",
+        "--enable-distributed-tracing --distributed-tracing-sampling-rate=1000000",
+    ],
+)
+def test_defaults_and_the_limits_themselves_are_allowed(flags: str) -> None:
+    check(config_of(*flags.split()))
 
 
 @pytest.mark.parametrize(
@@ -55,6 +65,8 @@ def test_defaults_are_allowed() -> None:
             'multiple discovery or bootstrap flags are set. Choose one of "initial-cluster", '
             '"discovery-endpoints" or "discovery-srv"',
         ),
+        (["--listen-client-http-urls=http://:1"], "expected IP in URL for binding (http://:1)"),
+        ([f"--discovery-endpoints={URL}"], "both --discovery-token and --discovery-endpoints must be set"),
         (["--discovery-token=x"], "both --discovery-token and --discovery-endpoints must be set"),
         (
             ["--discovery-token=x", "--discovery-endpoints=,"],
@@ -106,6 +118,7 @@ def test_defaults_are_allowed() -> None:
             "cipher suites cannot be configured when only TLS1.3 is enabled",
         ),
         (["--cipher-suites=foo"], 'unexpected TLS cipher suite "foo"'),
+        (["--peer-key-file=k"], "KeyFile and CertFile must both be present[key: k, cert: ]"),
         (["--key-file=k"], "KeyFile and CertFile must both be present[key: k, cert: ]"),
         (
             ["--peer-client-cert-file=c"],
@@ -119,6 +132,15 @@ def test_defaults_are_allowed() -> None:
             ["--listen-client-urls=https://127.0.0.1:9", f"--advertise-client-urls={URL}"],
             "TLS key/cert (--cert-file, --key-file) must be provided for client url https://127.0.0.1:9 "
             "with HTTPS scheme",
+        ),
+        (
+            ["--listen-client-http-urls=https://127.0.0.1:9"],
+            "TLS key/cert (--cert-file, --key-file) must be provided for client url https://127.0.0.1:9 "
+            "with HTTPS scheme",
+        ),
+        (
+            ["--listen-peer-urls=https://127.0.0.1:9", "--auto-tls"],
+            "cannot listen on TLS for 127.0.0.1:9: KeyFile and CertFile are not presented",
         ),
         (
             ["--listen-metrics-urls=https://127.0.0.1:9"],
@@ -175,6 +197,33 @@ def test_zero_is_replaced_by_the_default() -> None:
     config = config_of("--snapshot-count=0", "--backend-batch-limit=0", "--backend-batch-interval=0")
     assert (config.snapshot_count, config.backend_batch_limit) == (10_000, 10_000)
     assert config.backend_batch_interval_s == config_of().backend_batch_interval_s
+
+
+@pytest.mark.parametrize(
+    ("flags", "name", "value"),
+    [
+        ("--raft-read-timeout=9s --raft-write-timeout=1s", "raft_write_timeout_s", 5),
+        ("--raft-read-timeout=1s --raft-write-timeout=9s", "raft_read_timeout_s", 5),
+        ("--compaction-batch-limit=-1", "compaction_batch_limit", 1000),
+        ("--election-timeout=1400", "lease_ttl_min_s", 3),
+        ("--election-timeout=4000", "lease_ttl_min_s", 6),
+        ("--name=a", "has_initial_cluster", False),
+        ("--name=a --initial-cluster=a=http://localhost:2380", "has_initial_cluster", True),
+        ("--discovery-srv=cluster.test", "has_initial_cluster", False),
+        (f"--initial-cluster=a={URL},a=http://localhost:2380", "is_alone", True),
+        (f"--initial-cluster=a={URL},b=http://localhost:2380", "is_alone", False),
+        ("--initial-cluster-state=existing", "is_alone", False),
+        (f"--join={URL}", "is_alone", False),
+        ("--discovery-srv=cluster.test", "has_peer_tls", True),
+        ("--listen-client-http-urls=http://0.0.0.0:1", "has_console", False),
+        ("--snapshot-catchup-entries=10", "has_catchup_entries", True),
+        ("--experimental-snapshot-catchup-entries=10", "has_catchup_entries", True),
+        ("--backup-recipient=a --backup-recipient=b", "backup_recipient", ("a", "b")),
+        ("--host-whitelist=", "explicit", set()),
+    ],
+)
+def test_derived_values(flags: str, name: str, value: object) -> None:
+    assert getattr(config_of(*flags.split()), name) == value
 
 
 def test_initial_cluster_is_checked() -> None:
