@@ -1,6 +1,8 @@
 """What the jobs of `RaftStorage` write, and in which order."""
 
+import errno
 import threading
+from pathlib import Path
 from unittest.mock import Mock, call
 
 import pytest
@@ -9,7 +11,7 @@ from etcdpy.proto import raft_pb2
 from etcdpy.raft import codec
 from etcdpy.raft.messages import ConfState, Entry, HardState, Ready, Snapshot
 from etcdpy.server.disk.log_writer import LogWriter, RaftStorage
-from etcdpy.storage.wal import SnapshotRecord
+from etcdpy.storage.wal import SnapshotFailed, SnapshotRecord
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]
 
@@ -63,6 +65,17 @@ def test_a_snapshot_is_stored_and_committed_before_the_log_is_released(storage, 
     storage.snapshot_job(STORED, disk.skipped)()
     assert disk.mock_calls == [*SAVE, call.log.append([], ENCODED, sync=True), *RELEASE]
     assert storage.snapshot_index == 7
+
+
+def test_only_a_snapshot_without_room_is_skipped_and_its_commit_index_is_saved(storage, disk):
+    disk.files.save.side_effect = [
+        SnapshotFailed(Path("snap"), OSError(n, "")) for n in (errno.ENOSPC, errno.EIO)
+    ]
+    storage.save_job(Ready(hard_state=STATE))
+    storage.snapshot_job(STORED, disk.skipped)()
+    assert disk.mock_calls == [SAVE[0], call.log.append([], ENCODED, sync=True), call.skipped()]
+    with pytest.raises(SnapshotFailed):
+        storage.snapshot_job(STORED, disk.skipped)()
 
 
 def test_a_received_snapshot_replaces_the_entries(storage, disk):

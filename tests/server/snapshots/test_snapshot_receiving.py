@@ -13,6 +13,9 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import ConfState, Snapshot
 from etcdpy.server.base.extension import Extension
 from etcdpy.server.snapshots import BadSnapshot, ReceivedDatabases, incoming
+from etcdpy.state.cluster.member import MemberRecord
+from etcdpy.state.cluster.membership import Membership
+from etcdpy.state.cluster.v2_format import ClusterState, dump_store
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import Backend, Bucket
@@ -23,7 +26,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.land
 
 HEAD = Snapshot(7, 1, ConfState([1]), b"")
-LEASE = 9
+LEASE = -9  # a client may choose any ID
 RECORDS = [
     (
         encode_revision(n),
@@ -36,7 +39,7 @@ RECORDS = [
 def snapshot_of(records, page_bytes=4096, index=HEAD.index):
     """Return a file as a member sends it, and the first page of its records."""
     builder = bolt.DatabaseBuilder(page_bytes)
-    pages = [builder.add([(LEASE.to_bytes(8, "big"), b"")]), builder.end_bucket(b"lease")]
+    pages = [builder.add([(LEASE.to_bytes(8, "big", signed=True), b"")]), builder.end_bucket(b"lease")]
     pages += [builder.add([(b"user", bytes(5000))]), builder.end_bucket(b"authUsers")]
     pages += [builder.add([(b"consistent_index", index.to_bytes(8, "big"))]), builder.end_bucket(b"meta")]
     records_page = builder.next_page
@@ -97,6 +100,19 @@ def test_a_database_with_an_entry_after_its_snapshot_is_refused(tmp_path):
     with pytest.raises(BadSnapshot, match="the database is at index 8, the snapshot at 7"):
         run(uploads_to(tmp_path).store(1, HEAD, chunks(data), page))
     assert not list(tmp_path.iterdir())
+
+
+def test_the_members_and_the_index_come_from_the_raft_snapshot(tmp_path):
+    """The database of etcd 3.5 may lack members, and its index may be lower."""
+    members = ClusterState({1: MemberRecord(1, ("http://10.0.0.1:2380",))}, frozenset({2}))
+    head = Snapshot(HEAD.index, HEAD.term, HEAD.conf_state, dump_store(members))
+    data, page = snapshot_of(RECORDS[:2], index=HEAD.index - 1)
+    (tmp_path / f"tmp.{HEAD.index:016x}.snap.db").write_bytes(b"left by a crash")
+    run(uploads_to(tmp_path).store(1, head, chunks(data), page))
+    backend = Backend.open(ReceivedDatabases(tmp_path).path(HEAD.index))
+    found = Membership(backend).state(), backend.consistent_index
+    backend.close()
+    assert found == (members, HEAD.index)
 
 
 def test_an_installation_keeps_later_databases_and_a_start_keeps_none(tmp_path):

@@ -2,6 +2,7 @@
 
 import asyncio
 from types import SimpleNamespace
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -35,8 +36,8 @@ async def settle(server):
     await wait_until(lambda: server.member.state.membership.cluster_version is not None)
 
 
-def open_snapshot(server, *, is_for_follower=False):
-    return result_of(lambda done: server._runtime.snapshots.open(done, is_for_follower=is_for_follower))
+def open_snapshot(server, **kind):
+    return result_of(lambda done: server._runtime.snapshots.open(done, **kind))
 
 
 def read_rest(reader, beginning=b""):
@@ -212,6 +213,7 @@ async def test_a_thousand_requests_share_two_snapshots(server, client):
 @with_member
 async def test_only_clients_are_limited_and_an_idle_one_makes_way(server, client):
     await fill(server, client)
+    follower = await open_snapshot(server, is_for_follower=True)
     kept = [await open_snapshot(server) for _ in range(sending.SNAPSHOTS_MAX)]
     with pytest.raises(TooManyRequests):
         await open_snapshot(server)
@@ -222,6 +224,28 @@ async def test_only_clients_are_limited_and_an_idle_one_makes_way(server, client
     assert read_rest(kept[0], beginning)
     with pytest.raises(SnapshotAborted, match="another one is requested"):
         kept[1].read(10)
+    assert read_rest(follower)
+    for reader in kept:
+        reader.close()
+    assert not server.member.state.store.compactor.pauses
+
+    await client.role_add("r" * 5000)
+    await open_snapshot(server)
+    with patch.object(sending, "COPIED_BYTES_MAX", 1), pytest.raises(TooManyRequests):
+        await open_snapshot(server)
+
+
+@with_member
+async def test_a_shared_snapshot_has_the_extension_and_the_compacted_revision(server, client):
+    await client.put("kept", "value")
+    await client.put("deleted", "value")
+    await client.delete("deleted")
+    store = server.member.state.store
+    await client.compact(store.revision, physical=True)
+    store.backend.delete(Bucket.KEY, store.backend.last(Bucket.KEY)[0])  # as older releases of etcd do
+    readers = await asyncio.gather(*(open_snapshot(server, needs_extension=n == 1) for n in range(3)))
+    assert readers[1]._snapshot.has_extension
+    assert readers[1].revision == store.revision
 
 
 @with_member
@@ -341,3 +365,21 @@ async def test_waiting_callers_fail_when_the_member_stops(server, client):
     opened = [open_snapshot(server), open_snapshot(server)]
     server.member.stop()
     assert [type(error) for error in await asyncio.gather(*opened, return_exceptions=True)] == [Stopped] * 2
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "is_aborted"),
+    [(90, 21, False), (90, 19, True), (30, 16, False), (30, 14, True), (8, 6, False), (6, 4, True)],
+)
+def test_a_compaction_gets_priority_as_the_free_percent_of_the_quota_shrink(before, now, is_aborted):
+    state = Mock(quota=Mock(limit_bytes=100), backend=Mock(live_bytes=100 - before))
+    state.store.compactor.pauses = 1
+    paused = paused_compaction.PausedCompaction(state, lambda: None, 0.0)
+    state.backend.live_bytes = 100 - now
+    assert bool(paused.reason_to_abort(Mock(read_at=0.0, is_for_followers=False), 0.0)) == is_aborted
+    assert paused.goes_first(is_for_followers=False) == (now < 20)
+
+
+def test_the_log_is_kept_during_a_transfer_and_shortly_after_it():
+    transfers = [sending.SnapshotTransfers(*state) for state in [(1, 0.0), (0, 99.0), (0, 0.0)]]
+    assert [one.needs_log(100.0) for one in transfers] == [True, True, False]
