@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import LeaderChanged, Stopped
+from etcdpy.server.base.errors import LeaderChanged, Stopped, Timeout, TimeoutLeaderTransfer
+from etcdpy.server.base.proposals import Result
 from etcdpy.server.requests.member_api import MemberApi
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers, disk
 
 if TYPE_CHECKING:
-    from etcdpy.server.base.proposals import Result
     from tests.simulation.machine import Process
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
@@ -134,8 +134,28 @@ def test_a_leader_only_proposal_fails_on_a_follower() -> None:
     follower = next(process for process in cluster.processes if process is not leader)
     results: list[Result] = []
     follower.member.propose_as_leader("lease_revoke", pb.LeaseRevokeRequest(ID=LEASE), results.append)
-    cluster.run_until(lambda: bool(results))
-    assert isinstance(results[0].error, LeaderChanged)
+    follower.member.propose_entry(lambda _: b"expiry", results.append, as_leader=True)
+    cluster.run_for(TICK_S)
+    assert [type(result.error) for result in results] == [LeaderChanged] * 2
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_renewal_whose_checkpoint_stays_is_not_confirmed(monkeypatch, is_replaced) -> None:
+    cluster = ThreeMembers()
+    old = cluster.elect()
+    cluster.propose(old, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=60))
+    cluster.run_for(TICK_S)
+    assert old.member.state.lessor.checkpoints_due(cluster.clock.now + 30)
+    forwarding, results, proposed = Forwarding(), [], []
+    monkeypatch.setattr(old.member, "propose_as_leader", lambda kind, request, done: proposed.append(done))
+    api_of(old, forwarding).renew_lease(LEASE, results.append)
+    cluster.run_until(lambda: bool(proposed))
+    if is_replaced:
+        old.member.transfer_leadership(cluster.others(old)[0].node.id, lambda error: None)
+        cluster.run_until(lambda: not old.member.is_leader)
+    proposed[0](Result(error=Timeout()))
+    errors = [type(result.error) for result in results]
+    assert (forwarding.renewed, errors) == (([LEASE], []) if is_replaced else ([], [Timeout]))
 
 
 def test_after_a_short_pause_renewals_are_read_before_leases_are_revoked() -> None:
@@ -174,3 +194,15 @@ def test_a_leader_that_fails_ends_the_transfer_of_its_leadership() -> None:
     leader.stop()
     leader.transfer_leadership(target, errors.append)
     assert [type(error) for error in errors] == [Stopped, Stopped]
+
+
+def test_a_transfer_fails_if_another_member_than_its_target_takes_over() -> None:
+    cluster = ThreeMembers()
+    leader = cluster.elect()
+    absent, other = cluster.others(leader)
+    cluster.frozen = absent
+    results: list[Result] = []
+    for target in (absent, other):
+        leader.api.move_leader(target.node.id, results.append)
+    cluster.run_until(lambda: len(results) == 2)
+    assert [type(result.error) for result in results] == [type(None), TimeoutLeaderTransfer]
