@@ -15,8 +15,10 @@ def test_only_an_early_request_is_answered_early_and_only_with_the_same_report()
     assert not responds(follower(pre_vote=False), CAMPAIGN_EARLY)
 
 
-def test_followers_poll_in_the_order_of_their_ids():
-    assert [polling_ticks(follower(id_), 6) for id_ in (2, 3, 4)] == [[1, 4], [2, 5], [3, 6]]
+@pytest.mark.parametrize("learners", [[], [5]])
+def test_followers_poll_in_the_order_of_their_ids(learners):
+    members = [follower(id_, learners=learners) for id_ in (2, 3, 4)]
+    assert [polling_ticks(member, 6) for member in members] == [[1, 4], [2, 5], [3, 6]]
 
 
 def test_follower_does_not_poll_after_the_report_was_withdrawn():

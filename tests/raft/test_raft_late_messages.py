@@ -134,11 +134,24 @@ def test_the_election_timer_starts_again(cause: str) -> None:
     assert kinds(tick(member)) == ["PRE_VOTE"] * 2
 
 
+@pytest.mark.parametrize("end", [None, "released", "leader"])
+def test_a_member_abstains_until_it_is_released_or_has_had_a_leader(end: str | None) -> None:
+    member = member_with(1, VOTERS, 1)
+    member.node.abstain(True)
+    if end == "released":
+        member.node.abstain(False)
+    elif end == "leader":
+        receive(member, "HEARTBEAT", 2)
+    assert bool(tick(member, ELECTION_TICKS)) == bool(end)
+    assert responds(member, b"") == responds(member, b"", kind=MessageType.VOTE) == bool(end)
+
+
 def test_a_learner_forgets_its_leader_after_an_election_timeout() -> None:
     member = member_with(4, VOTERS, 1, learners=[4])
     receive(member, "HEARTBEAT", 1)
     for ticks, leader_id in [(ELECTION_TICKS - 1, 1), (1, 0)]:
         tick(member, ticks)
+        assert member.node.has_recent_leader == bool(leader_id)
         member.node.forget_silent_leader()
         assert (member.node.leader, member.node.has_ready()) == (leader_id, not leader_id)
 

@@ -2,6 +2,8 @@
 
 import itertools
 
+import pytest
+
 from etcdpy.server.base.errors import Stopped, Timeout
 from etcdpy.server.core.linearizable_reads import RETRY_S, ReadQueue
 
@@ -12,12 +14,12 @@ class Readers:
         self.queue = ReadQueue(lambda: next(self.counter), timeout_s=7)
         self.results: dict[str, Exception | None] = {}
 
-    def add(self, name: str) -> None:
+    def add(self, name: str, *, is_leader_check: bool = False) -> None:
         def done(error: Exception | None) -> None:
             assert name not in self.results, f"{name} was called twice"
             self.results[name] = error
 
-        self.queue.add(done)
+        (self.queue.add_leader_check if is_leader_check else self.queue.add)(done)
 
 
 def test_readers_share_a_round_and_wait_for_their_index() -> None:
@@ -33,11 +35,12 @@ def test_readers_share_a_round_and_wait_for_their_index() -> None:
     assert readers.results == {"a": None, "b": None}
 
 
-def test_a_reader_that_arrives_during_a_round_waits_for_the_next_one() -> None:
+@pytest.mark.parametrize("is_leader_check", [False, True])
+def test_a_reader_that_arrives_during_a_round_waits_for_the_next_one(is_leader_check: bool) -> None:
     readers = Readers()
-    readers.add("early")
+    readers.add("early", is_leader_check=is_leader_check)
     first = readers.queue.next_round(now=0)
-    readers.add("late")
+    readers.add("late", is_leader_check=is_leader_check)
     assert readers.queue.next_round(now=0) is None
     assert first is not None
     readers.queue.confirm(first, index=1)
@@ -75,10 +78,15 @@ def test_a_round_without_a_response_times_out() -> None:
     readers = Readers()
     readers.add("a")
     readers.queue.next_round(now=0)
+    readers.add("next")
+    assert readers.queue.retry(now=6)
+    assert not readers.queue.retry(now=6 + RETRY_S / 2)
     readers.queue.expire(now=6.9)
     assert readers.results == {}
     readers.queue.expire(now=7)
     assert isinstance(readers.results["a"], Timeout)
+    assert "next" not in readers.results
+    assert readers.queue.next_round(now=7)
 
 
 def test_fail_affects_all_readers() -> None:

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import MessageType
 from etcdpy.server.base.errors import CallerCanceled
 from etcdpy.server.core import inbox
@@ -58,6 +59,9 @@ def test_only_waiting_clients_are_served_when_a_leader_appears(cluster, monkeypa
         assert list(map(type, client.errors)) == [CallerCanceled if client.is_abandoned else type(None)]
         assert has_key(cluster, key) != client.is_abandoned
     assert alone.member.inbox.request_bytes == 0
+    records = [alone.member.state.store.get(key) for key in (b"4", b"6", b"9")]
+    revisions = [KeyValue.FromString(record).mod_revision for record in records]
+    assert revisions == sorted(revisions)
 
 
 def test_an_abandoned_membership_change_is_dropped(cluster):
@@ -91,6 +95,7 @@ def test_after_a_pause_a_write_waits_for_a_backlog_but_not_forever(cluster, is_c
     cluster.pass_time(0.8)
     client = put(cluster.leader(), b"key")
     client.has_unread_input = True
+    put(cluster.leader(), b"of another connection")
     cluster.run_for(0.6)
     client.is_abandoned = is_cancelled
     cluster.run_until(lambda: client.errors)
@@ -103,22 +108,44 @@ def test_a_member_whose_ticks_are_always_late_still_proposes(cluster):
     last_index = leader.node.last_index
     put(leader, b"key")
     cluster.pass_time(0.6)
+    put(leader, b"newer")
     cluster.tick(leader)
     assert leader.node.last_index > last_index
 
 
-def test_a_paused_leader_does_not_pass_old_proposals_to_its_successor(cluster):
+@pytest.mark.parametrize("ticks", [0, 2])
+def test_a_paused_leader_does_not_pass_old_proposals_to_its_successor(cluster, ticks):
     paused = cluster.leader()
     cluster.frozen = paused
     client = put(cluster.others(paused)[0], b"old")
     cluster.run_for(10)
     assert client.errors[0] is not None
     cluster.frozen = None
+    for _ in range(ticks):
+        cluster.tick(paused)
     # Each peer has its own sockets, so the new leader's messages may be read first.
     for message in sorted(cluster.unread, key=lambda message: message.type is MessageType.PROP):
         cluster.deliver(message)
     cluster.run_for(2)
     assert not has_key(cluster, b"old")
+
+
+@pytest.mark.parametrize(("obstacle", "seconds"), [("pause", 1), ("pause", 8), ("hung save", 3)])
+def test_a_forwarded_write_is_dropped_only_if_its_client_may_have_got_an_error(cluster, obstacle, seconds):
+    leader, held = cluster.leader(), []
+    cluster.is_held = lambda message: message.type is MessageType.PROP and not held.append(message)
+    put(cluster.others(leader)[0], b"old")
+    if obstacle == "pause":
+        cluster.pass_time(seconds)
+    else:
+        leader.machine.speed = disk(seconds + 1)
+        put(leader, b"other")
+        cluster.run_for(seconds)
+        leader.machine.speed = disk(0.0)
+    cluster.is_held = lambda message: False
+    cluster.deliver(held[0])
+    cluster.run_for(1.5)
+    assert has_key(cluster, b"old") == (seconds == 1)
 
 
 def test_a_forwarded_write_does_not_wait_for_the_followers_hung_save(cluster):

@@ -8,6 +8,7 @@ from etcdpy.raft import codec
 from etcdpy.raft.messages import ConfChange, ConfChangeType, Entry, EntryType
 from etcdpy.server.base.damage import Damage
 from etcdpy.server.loop.committed_entries import CommittedEntries
+from etcdpy.state.cluster.membership import MemberExists
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.backend import BackendError
 
@@ -89,6 +90,7 @@ def test_a_large_entry_is_staged_only_after_a_flush_of_the_current_database(
     member.state.applier.configure_mock(is_busy=True, needs_flush=True, rows=1, resume=lambda rows: None)
     committed.add([Entry(1, 1), Entry(1, 2), Entry(1, 3, data=b"large")])
     assert committed.awaits_flush
+    backend.set_consistent.assert_not_called()
     if is_replaced:
         member.state.backend = Mock()
     backend.flush_before_staging.call_args.args[0](error)
@@ -105,3 +107,24 @@ def test_a_repair_continues_after_the_last_entry_of_its_database(member, committ
     member.node.has_unsaved_snapshot = False
     run_step(member)
     assert added_ids(member) == [5]
+
+
+def test_the_leases_of_a_snapshot_are_loaded_before_any_entry_is_applied(member, committed):
+    member.state.lessor.is_loading = True
+    committed.skip_to(0)
+    member.scheduler.job().wake.assert_called_once()
+    committed.add(additions(1))
+    assert added_ids(member) == []
+
+
+def test_a_stopped_member_applies_nothing(member, committed):
+    committed.waiting.extend(additions(1, 2, 3))
+    member.is_stopped = True
+    run_step(member)
+    assert member.applied_index == 0
+
+
+def test_a_refused_change_does_not_change_the_quorum(member, committed):
+    member.state.membership.apply.side_effect = MemberExists
+    committed.add(additions(1, 2, 3))
+    assert member.node.apply_conf_change.call_args.args[0].node_id == 0

@@ -1,11 +1,13 @@
 """Followers that can tell that their leader is gone elect another early. In all other cases they wait."""
 
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import CAMPAIGN_EARLY, Message, MessageType
+from etcdpy.server.loop.leader_monitor import LeaderMonitor
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
 from tests.simulation.network import Cut
 
@@ -84,6 +86,20 @@ def test_there_is_no_early_election_unless_all_conditions_hold(case):
         cut(leader, first, second, is_refusing=case != "no refusal")
     cluster.run_for(0.75 * ELECTION_S)
     assert terms(cluster) == {term}
+
+
+def test_a_leader_is_reported_only_while_it_is_both_silent_and_refusing():
+    node, connections, now = Mock(id=1, leader=2, term=1), Mock(), 0.0
+    monitor = LeaderMonitor(node, connections, lambda: now, TICK_S)
+    now = 10.0
+    monitor.received(Message(MessageType.HEARTBEAT, 1, 2, 1))  # the first message of a new leader
+    monitor.report()
+    assert not node.mock_calls
+    now = 11.0
+    monitor.received(Message(MessageType.PRE_VOTE, 1, 3, 2, context=CAMPAIGN_EARLY))
+    connections.is_gone.return_value = False
+    monitor.report()
+    assert [bool(one.args[0]) for one in node.report_leader_gone.call_args_list] == [True, False]
 
 
 def test_one_follower_that_is_refused_changes_nothing():

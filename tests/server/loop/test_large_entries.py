@@ -7,7 +7,7 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import txn as txn_module
 from etcdpy.server.base import renewal_batches
-from etcdpy.server.base.errors import CallerDeadline, Timeout, TooManyRequests
+from etcdpy.server.base.errors import CallerDeadline, Stopped, Timeout, TooManyRequests
 from etcdpy.server.core import inbox
 from etcdpy.server.core import member as member_module
 from etcdpy.server.core.inbox import PROPOSAL_OVERHEAD_BYTES
@@ -116,6 +116,19 @@ def test_lease_requests_wait_for_a_grant_and_for_the_keys_behind_a_large_entry()
     assert not results[2].response.keys
 
 
+def test_a_list_of_keys_that_was_confirmed_before_a_large_entry_shows_no_part_of_it(monkeypatch):
+    cluster, leader = filled(100)
+    lease, reads, results = leader.member.state.lessor.lookup(LEASE), [], []
+    monkeypatch.setattr(leader.member, "confirm_read", reads.append)
+    leader.api.lease_time_to_live(pb.LeaseTimeToLiveRequest(ID=LEASE, keys=True), results.append)
+    start(leader, "delete_range", DELETE_ALL)
+    cluster.run_until(lambda: len(lease.keys) < 100, checks_each_event=True)
+    assert lease.keys
+    reads[0](None)
+    cluster.run_until(lambda: results)
+    assert not results[0].response.keys
+
+
 def test_a_new_leader_measures_leases_only_after_the_entries_before_its_term():
     cluster, old = filled(3 * KEYS)
     new = next(one for one in cluster.processes if one is not old)
@@ -139,6 +152,32 @@ def test_writes_wait_while_the_member_is_behind(monkeypatch):
     assert leader.member.node.last_index == last_index
     cluster.run_until(lambda: all(puts))
     assert [type(results[0].error) for results in puts] == [type(None)] * 20 + [TooManyRequests] * 5
+
+
+@pytest.mark.parametrize("has_priority", [False, True])
+def test_a_full_queue_does_not_keep_the_leader_from_ending_leases_and_keys(monkeypatch, has_priority):
+    member = ThreeMembers(feature_gates=f"PriorityRequest={str(has_priority).lower()}").elect().member
+    monkeypatch.setattr(member_module, "WAITING_BYTES_MAX", -1)
+    refused = []
+    member.propose_as_leader("lease_revoke", pb.LeaseRevokeRequest(ID=LEASE), refused.append)
+    member.propose_entry(lambda _: b"expiry", refused.append, as_leader=True)
+    assert not refused
+    member.propose("lease_revoke", b"", refused.append)
+    assert bool(refused) != has_priority
+
+
+def test_a_sole_voter_answers_a_read_only_after_its_committed_entries():
+    cluster, leader = filled(100, strict_reconfig_check=False)
+    others, cluster.processes = cluster.others(leader), [leader]
+    for other in others:
+        leader.api.change_members(pb.MemberRemoveRequest(ID=other.member.member_id), lambda _: None)
+        cluster.run_for(0.2)
+    assert leader.node.is_alone
+    leader.run_pending(leader.propose, "delete_range", DELETE_ALL)
+    counts = []
+    leader.member.confirm_read(lambda error: counts.append(leader.member.state.store.counts.total))
+    cluster.run_until(lambda: counts)
+    assert counts == [0]
 
 
 @pytest.mark.parametrize(
@@ -179,6 +218,7 @@ def test_a_write_that_has_waited_for_its_whole_timeout_is_never_applied(monkeypa
         patched.setattr(raft_loop, "UNAPPLIED_ENTRIES_MAX", -1)
         results = start(leader, "put", pb.PutRequest(key=b"late"))
         cluster.run_until(lambda: bool(results))
+    assert leader.member.inbox.request_bytes == 0
     cluster.propose(leader, "put", pb.PutRequest(key=b"next"))
     assert isinstance(results[0].error, CallerDeadline)
     assert leader.member.state.store.get(b"late") is None
@@ -240,3 +280,11 @@ def test_a_lease_outlasts_a_large_entry_for_which_its_forwarded_renewal_waits():
     assert ttls == [renewal_batches.encode([2])]
     cluster.run_until(lambda: lessor.lookup(9) is None)
     assert lessor.lookup(8) is not None
+
+
+def test_a_physical_compaction_that_fails_is_not_reported_as_done(monkeypatch):
+    cluster, leader = filled(1)
+    monkeypatch.setattr(leader.runtime.background.compactions, "when_finished", lambda done: done(Stopped()))
+    results = start(leader, "compaction", pb.CompactionRequest(revision=2, physical=True))
+    cluster.run_until(lambda: results)
+    assert isinstance(results[0].error, Stopped)

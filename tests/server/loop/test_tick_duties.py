@@ -5,7 +5,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import Timeout, TimeoutDueToLeaderFail
+from etcdpy.server.base.errors import Timeout, TimeoutDueToConnectionLost, TimeoutDueToLeaderFail
 from etcdpy.server.core import member_log
 from etcdpy.server.loop.lost_proposals import LostProposals
 from etcdpy.server.loop.raft_loop import BLOCKED_S
@@ -84,3 +84,21 @@ def test_a_timeout_is_blamed_on_the_leader_if_another_was_found_soon_after_the_p
     member.config.election_timeout_ms = 1000
     member.node.leader = 0
     assert type(LostProposals(member, Mock()).timeout_error(Mock(started_at=10, data=b""))) is error
+
+
+@pytest.mark.parametrize(
+    ("since", "error"),
+    [
+        ([9, None], Timeout),
+        ([11, None], TimeoutDueToConnectionLost),
+        ([9, None, None], TimeoutDueToConnectionLost),
+    ],
+)
+def test_a_timeout_at_the_leader_is_blamed_on_connections_unless_a_quorum_has_lasted(since, error):
+    member = Mock(leader_found_at=None, member_id=1, clock=lambda: 20, node=Mock(leader=1))
+    member.metrics.proposals_failed = 0
+    member.inbox.withdraw.return_value = False
+    member.config.election_timeout_ms = 1000
+    member.state.membership.members = [Mock(id=id_) for id_ in range(1, len(since) + 2)]
+    lost = LostProposals(member, Mock(active_since=dict(enumerate(since, 2)).get))
+    assert type(lost.timeout_error(Mock(started_at=10, data=b""))) is error
