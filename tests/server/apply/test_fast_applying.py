@@ -11,15 +11,17 @@ from etcdpy.api.v2.extension import V2Extension
 from etcdpy.config.settings import Config
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
+from etcdpy.server.apply.alarms import CORRUPT, NOSPACE, Alarms
 from etcdpy.server.apply.requests import convert_request, decode_body
 from etcdpy.server.base.platform import DEFAULT_LIMITS
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.startup.bootstrap import build_state
 from etcdpy.state.auth import AuthInfo
 from etcdpy.state.auth.tokens import NoTokens
+from etcdpy.state.lease import Lessor
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
+from tests.api.rpc.txn_operations import delete, get, nested, put
 
 pytestmark = pytest.mark.land
 
@@ -33,7 +35,7 @@ LEASES, MISSING_LEASE = (5, 6), 7
 class Replica:
     """A state with leases and a user, and the sink of a watcher of all keys."""
 
-    def __init__(self, path):
+    def __init__(self, path, **settings):
         self.backend = Backend.open(path, sync=False)
         platform = SimpleNamespace(
             tokens=NoTokens(),
@@ -41,7 +43,7 @@ class Replica:
             limits=DEFAULT_LIMITS,
             extension=V2Extension,
         )
-        self.state = state = build_state(Config(), self.backend, platform)
+        self.state = state = build_state(Config(**settings), self.backend, platform)
         self.delivered = []
         state.hub.watch(b"\0", b"\0", watch_id=1, sink=self, prev_kv=True)
         for lease in LEASES:
@@ -169,3 +171,63 @@ def test_missing_record_halts_the_member(replicas, kind, reading):
     replica.backend.delete(Bucket.KEY, encode_revision(revision))
     with pytest.raises(BackendCorrupt, match="record at revision"):
         replica.apply(kind, reading)
+
+
+@pytest.mark.parametrize("alarm", [NOSPACE, CORRUPT])
+def test_an_alarm_blocks_only_its_kinds_of_requests(replicas, alarm):
+    replica = replicas[0]
+    replica.set_obstacle(alarm)
+    for kind, request, blocking in [
+        ("txn", pb.TxnRequest(failure=[put(b"a")]), (NOSPACE, CORRUPT)),
+        ("txn", pb.TxnRequest(success=[nested(failure=[nested(put(b"a"))])]), (NOSPACE, CORRUPT)),
+        ("txn", pb.TxnRequest(success=[get(b"a"), nested(delete(b"a", b"z"))]), (CORRUPT,)),
+        ("lease_grant", pb.LeaseGrantRequest(ID=9, TTL=60), (NOSPACE, CORRUPT)),
+        ("lease_revoke", pb.LeaseRevokeRequest(ID=LEASES[0]), (CORRUPT,)),
+        ("compaction", pb.CompactionRequest(revision=1), (CORRUPT,)),
+        ("lease_checkpoint", pb.LeaseCheckpointRequest(), ()),
+    ]:
+        error = {NOSPACE: "NoSpace", CORRUPT: "Corrupt"}[alarm] if alarm in blocking else "NoneType"
+        assert replica.apply(kind, request)[0] == error, request
+
+
+def test_alarms_are_listed_by_type_and_stored_until_they_are_cleared(replicas):
+    replica = replicas[0]
+    for action, member_id, alarm, expected in [
+        ("ACTIVATE", 1, NOSPACE, [1]),
+        ("ACTIVATE", 2, NOSPACE, [2]),
+        ("ACTIVATE", 3, CORRUPT, [3]),
+        ("ACTIVATE", 4, "NONE", []),
+        ("DEACTIVATE", 1, NOSPACE, [1]),
+        ("DEACTIVATE", 2, CORRUPT, []),
+        ("GET", 0, NOSPACE, [2]),
+        ("GET", 0, "NONE", [2, 3]),
+    ]:
+        *_, response = replica.apply("alarm", pb.AlarmRequest(action=action, memberID=member_id, alarm=alarm))
+        assert [one.memberID for one in pb.AlarmResponse.FromString(response).alarms] == expected
+        assert Alarms(replica.backend).active == replica.state.alarms.active
+
+
+def test_a_txn_that_exceeds_the_quota_does_not_hold_up_compactions(replicas):
+    replica, store = replicas[0], replicas[0].state.store
+    replica.apply("txn", pb.TxnRequest(success=[put(b"%d" % number) for number in range(9)]))
+    replica.set_obstacle("quota")
+    store.rows_max = 4
+    txn = pb.TxnRequest(success=[get(b"0", range_end=b"z"), put(b"a")])
+    assert replica.apply("txn", txn)[0] == "AppliedWithoutSpace"
+    store.compact(store.revision)
+    assert not store.compactor.is_held
+
+
+@pytest.mark.parametrize(
+    ("version", "gate", "is_stored"), [("3.5.0", False, False), ("3.5.0", True, True), ("3.6.0", False, True)]
+)
+def test_checkpoints_are_stored_since_3_6_or_with_their_feature_gate(tmp_path, version, gate, is_stored):
+    replica = Replica(tmp_path / "db", feature_gates=f"LeaseCheckpoint=true,LeaseCheckpointPersist={gate}")
+    replica.state.membership.set_cluster_version(version)
+    checkpoint = pb.LeaseCheckpoint(ID=LEASES[0], remaining_TTL=20)
+    replica.apply("lease_checkpoint", pb.LeaseCheckpointRequest(checkpoints=[checkpoint]))
+    restarted = Lessor(replica.backend, 2)
+    restarted.load([])
+    restarted.load_some()
+    replica.backend.close()
+    assert restarted.lookup(LEASES[0]).next_ttl == (20 if is_stored else 60)

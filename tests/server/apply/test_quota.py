@@ -72,3 +72,12 @@ def test_size_of_a_txn_that_is_deeper_than_the_stack() -> None:
         estimate_size(convert_put(decode_lenient(pb.PutRequest, pb.PutRequest(key=b"k").SerializeToString())))
         == 257
     )
+
+
+def test_a_request_that_needed_a_refresh_counts_against_the_next_one() -> None:
+    sizes = [900]
+    quota = Quota(1000, lambda: sizes[0])
+    sizes[0] = 0
+    assert quota.fits(DecodedPut(b"k", bytes(643), 0))
+    sizes[0] = 900
+    assert not quota.fits(DecodedPut(b"k", b"", 0))

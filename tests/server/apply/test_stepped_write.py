@@ -5,9 +5,13 @@ import random
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.wire.kv_requests import MessageTxn
+from etcdpy.server.apply.stepped_write import STAGED_ROWS_MAX
+from etcdpy.server.apply.txn import RESPONSE_BYTES_MAX, read_txn
 from etcdpy.server.base.errors import UnreadableResponse
 from etcdpy.state.lease import LeaseNotFound
-from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend import READ_ERRORS, Bucket
+from tests.api.rpc.txn_operations import delete, get, nested, put
 from tests.server.apply.stepped_state import KEYS, State
 
 pytestmark = pytest.mark.land
@@ -117,3 +121,56 @@ def test_a_refused_request_leaves_no_open_transaction(open_state):
     with pytest.raises(LeaseNotFound):
         state.apply(pb.TxnRequest(success=puts(KEYS[:-1]) + puts(KEYS[-1:], 9)))
     assert (state.store.open_txn, state.store.revision) == (None, 1)
+
+
+@pytest.mark.parametrize(
+    ("operations", "is_staged"),
+    [
+        ([delete(KEYS[0], KEYS[12])], False),
+        ([delete(KEYS[0], KEYS[12], prev_kv=True)], True),
+        ([delete(KEYS[0], KEYS[12]), nested(delete(KEYS[28], b"\0"))], True),
+        ([delete(KEYS[0], KEYS[12]), nested(*puts(KEYS[28:]))], True),
+    ],
+)
+def test_all_operations_together_decide_whether_a_txn_is_staged(open_state, operations, is_staged):
+    state = open_state("db", 20)
+    state.apply(pb.TxnRequest(success=puts(KEYS)))
+    write = state.begin(pb.TxnRequest(success=operations))
+    write.resume(1000)
+    assert write.needs_flush == is_staged
+
+
+def test_a_long_delete_takes_short_steps_and_returns_each_previous_value_once(open_state):
+    state, keys = open_state("db", 2 * STAGED_ROWS_MAX), [b"%04d" % number for number in range(1100)]
+    state.apply(pb.TxnRequest(success=puts(keys)))
+    pauses = []
+    everything = pb.DeleteRangeRequest(key=b"\0", range_end=b"\0", prev_kv=True)
+    response = pb.DeleteRangeResponse.FromString(state.apply(everything, lambda: pauses.append(1)))
+    assert [kv.key for kv in response.prev_kvs] == keys
+    assert len(pauses) > len(keys) // STAGED_ROWS_MAX
+
+
+@pytest.mark.parametrize(("value_bytes", "rows_max"), [(0, ROWS_MAX), (RESPONSE_BYTES_MAX // 2, 100)])
+def test_the_ranges_of_a_txn_share_the_rows_and_bytes_of_one_step(open_state, value_bytes, rows_max):
+    state = open_state("db", rows_max)
+    state.apply(pb.TxnRequest(success=[put(b"a", bytes(value_bytes))]))
+    response = read_txn(state.store, MessageTxn(pb.TxnRequest(success=[get(b"a", range_end=b"b")] * 10)))
+    assert len(response.ranges) >= 10 - ROWS_MAX
+
+
+@pytest.mark.parametrize("writes", [False, True])
+def test_a_txn_whose_response_fails_does_not_hold_up_compactions(open_state, writes):
+    state = open_state("db", ROWS_MAX)
+    state.apply(pb.TxnRequest(success=puts(KEYS)))
+    state.backend.delete(Bucket.KEY, state.backend.last(Bucket.KEY)[0])
+    long_read = get(KEYS[0], range_end=KEYS[30])
+    for reads in ([long_read, get(KEYS[-1])], [get(KEYS[-1], range_end=b"z"), long_read]):
+        if writes:
+            with pytest.raises(UnreadableResponse):
+                state.apply(pb.TxnRequest(success=[*reads, put(b"new")]))
+        else:
+            with pytest.raises(READ_ERRORS):
+                read_txn(state.store, MessageTxn(pb.TxnRequest(success=reads)))
+    state.apply(pb.TxnRequest(success=[put(b"later")]))
+    state.store.compact(state.store.revision)
+    assert not state.store.compactor.is_held
