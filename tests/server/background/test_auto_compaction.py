@@ -1,7 +1,10 @@
 """Automatic compaction: when it is due, and to which revision."""
 
+import pytest
+
 from etcdpy.config.logs.logger import Logger
-from etcdpy.server.background.auto_compaction import AutoCompactor
+from etcdpy.server.background.auto_compaction import HOUR_S, AutoCompactor
+from etcdpy.server.base.errors import Timeout
 from etcdpy.state.mvcc.errors import Compacted
 
 
@@ -47,3 +50,26 @@ def test_a_revision_that_was_compacted_already_is_not_proposed_again() -> None:
     assert compactor.due(300.0, 50) == 40
     compactor.finished(300.0, 40, Compacted())
     assert compactor.due(600.0, 50) is None
+
+
+@pytest.mark.parametrize(("retention_s", "pause_s"), [(100, 10), (3 * HOUR_S, 360)])
+def test_periodic_mode_catches_up_at_once_after_another_leader(retention_s, pause_s) -> None:
+    compactor, found = AutoCompactor("periodic", retention_s, Logger.silent()), []
+    period, back_at = int(retention_s), int(5 * retention_s)
+    for second in [*range(period + 2 * pause_s), *range(back_at, back_at + period + 1)]:
+        if (target := compactor.due(second, revision=second + 1)) is not None:
+            found.append((second, target - 1))
+            compactor.finished(second, target, None)
+    assert found == [
+        (period, 0),
+        (period + pause_s, pause_s),
+        (back_at, period + pause_s),
+        (back_at + period, back_at),
+    ]
+
+
+def test_a_failed_compaction_is_proposed_again_after_a_full_pause() -> None:
+    compactor = AutoCompactor("revision", 10, Logger.silent())
+    compactor.due(0.0, 50)
+    compactor.finished(1000.0, compactor.due(1000.0, 50), Timeout())
+    assert [compactor.due(now, 50) for now in (1299.0, 1300.0)] == [None, 40]

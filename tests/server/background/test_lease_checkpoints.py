@@ -3,6 +3,8 @@
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.base.errors import Timeout
+from etcdpy.server.base.proposals import Result
 from tests.server.three_members import LEASE, ThreeMembers
 from tests.simulation.machine import SMALL_LIMITS
 
@@ -50,3 +52,18 @@ def test_without_the_feature_gate_a_new_leader_restores_the_full_ttl():
     assert checkpoints(cluster) == [0, 0, 0]
     _, left_s = change_leader(cluster)
     assert left_s == pytest.approx(TTL_S, abs=1)
+
+
+@pytest.mark.parametrize("error", [None, Timeout()])
+def test_one_checkpoint_is_in_flight_and_it_counts_until_it_is_known_to_be_applied(error):
+    cluster = ThreeMembers(feature_gates="LeaseCheckpoint=true", auto_compaction_retention="0")
+    leader, in_flight = cluster.elect(), []
+    lessor = leader.member.state.lessor
+    cluster.propose(leader, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=TTL_S))
+    leader.member.propose_as_leader = lambda _kind, _request, done: in_flight.append(done)
+    cluster.run_for(2 * SMALL_LIMITS.checkpoint_interval_s + 1)
+    (done,) = in_flight
+    done(Result(error=error))
+    assert lessor.has_checkpoint(lessor.lookup(LEASE)) == (error is not None)
+    cluster.run_for(0.5)
+    assert len(in_flight) == 2

@@ -6,8 +6,12 @@ import pytest
 
 from etcdpy.api.rpc.services.lease import Lease
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.background import lease_expiry
 from etcdpy.server.background.lease_expiry import LeaseExpiry
+from etcdpy.server.base.errors import DataLoss, Timeout
+from etcdpy.server.base.proposals import Result
 from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.requests.lease_lists import Listings, list_keys
 from tests.api.rpc.fakes import FakeMember, RecordingCall
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
@@ -17,8 +21,8 @@ pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its o
 TTL_S = 3
 
 
-def leader_with_lease():
-    cluster = ThreeMembers()
+def leader_with_lease(**settings):
+    cluster = ThreeMembers(**settings)
     leader = cluster.elect()
     cluster.propose(leader, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=TTL_S))
     cluster.keep_alive(0.5)
@@ -39,6 +43,80 @@ def test_under_constant_overload_an_abandoned_lease_ends_within_twice_its_ttl():
     renewed_at = cluster.clock.now
     cluster.run_until(lambda: cluster.pass_time(3 * TICK_S) or lessor.lookup(LEASE) is None)
     assert 1.5 * TTL_S < cluster.clock.now - renewed_at < 2 * TTL_S
+
+
+def test_time_without_contact_to_a_quorum_does_not_count_against_a_lease(monkeypatch):
+    cluster, lessor = leader_with_lease()
+    expires_at = lessor.lookup(LEASE).expires_at
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.leader().member.quorum_contact, "is_recent", lambda: False)
+        cluster.run_for(1.0)
+    cluster.run_for(0.5)
+    assert lessor.lookup(LEASE).expires_at - expires_at == pytest.approx(1.0, abs=2 * TICK_S)
+
+
+def test_no_lease_expires_while_forwarded_renewals_wait_for_unapplied_entries(monkeypatch):
+    cluster, lessor = leader_with_lease(feature_gates="FastLeaseKeepAlive=false")
+    waiting = []
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.leader().member, "when_caught_up", waiting.append)
+        cluster.run_for(TTL_S + 1)
+    assert lessor.lookup(LEASE) is not None
+    for done in waiting:
+        done(None)
+    cluster.run_for(5 * TICK_S)
+    assert lessor.lookup(LEASE) is None
+
+
+def test_no_lease_expires_while_the_members_disagree_and_each_gets_its_full_ttl_afterwards():
+    cluster, lessor = leader_with_lease()
+    leader = cluster.leader()
+    cluster.run_for(TTL_S - 1)
+    damage = leader.member.state.damage
+    damage.is_undecided, damage.set_opponents = True, lambda *_: None
+    cluster.run_for(2)
+    assert lessor.lookup(LEASE) is not None
+    damage.is_undecided = False
+    cluster.run_for(TTL_S)
+    assert lessor.lookup(LEASE) is not None
+    cluster.run_for(leader.member.lease_extension_s + 5 * TICK_S)
+    assert lessor.lookup(LEASE) is None
+
+
+def test_revocations_in_flight_are_limited_and_those_that_fail_are_repeated(monkeypatch):
+    monkeypatch.setattr(lease_expiry, "REVOKES_MAX", 2)
+    cluster, lessor = leader_with_lease(auto_compaction_retention="0")
+    leader, in_flight = cluster.leader(), []
+    for lease_id in (1, 2, 3):
+        cluster.propose(leader, "lease_grant", pb.LeaseGrantRequest(ID=lease_id, TTL=TTL_S))
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            leader.member, "propose_as_leader", lambda _kind, _request, done: in_flight.append(done)
+        )
+        cluster.run_for(TTL_S + 1)
+    assert len(in_flight) == 2
+    for done in in_flight:
+        done(Result(error=Timeout()))
+    cluster.run_for(1)
+    assert len(lessor) == 2
+    cluster.run_until(lambda: len(lessor) == 0)
+
+
+@pytest.mark.parametrize("obstacle", [None, "damaged key", "later term"])
+def test_a_damaged_leader_revokes_only_intact_keys_and_only_in_its_term(monkeypatch, obstacle):
+    cluster, lessor = leader_with_lease()
+    leader, checks = cluster.leader(), []
+    expiry = leader.runtime.background.leases
+    with monkeypatch.context() as patch:
+        patch.setattr(leader.member.state.damage, "findings", ["damage"])
+        patch.setattr(DamageGuard, "check_revoke", lambda _guard, _lease_id, done: checks.append(done))
+        expiry._revoke(LEASE)
+    for successor in (cluster.others(leader)[0], leader) if obstacle == "later term" else ():
+        cluster.leader().member.transfer_leadership(successor.member.member_id, lambda _: None)
+        cluster.run_until(lambda successor=successor: cluster.leader() is successor)
+    leader.run_pending(checks[0], DataLoss("unreadable") if obstacle == "damaged key" else None)
+    cluster.run_for(3 * TICK_S)
+    assert (lessor.lookup(LEASE) is None, expiry._backlog()) == (obstacle is None, 0)
 
 
 def test_expiry_does_not_wait_for_a_long_heartbeat_interval():

@@ -91,3 +91,31 @@ def test_a_lease_gets_its_longest_stall_also_after_very_many() -> None:
         stalls.check(0.0, inf, blocked_s=stall_s)
     # The stalls after the first 15 share one entry.
     assert [stalls.extension_s(marks[stall_s], 2) for stall_s in (40, 26, 25, 24, 11)] == [40, 26, 25, 25, 11]
+
+
+@pytest.mark.parametrize("has_checkpoint", [False, True])
+def test_a_renewal_in_an_earlier_term_hides_no_stall_of_this_one(primary: Lessor, has_checkpoint) -> None:
+    primary.stalls.check(110.0, inf, blocked_s=10.0)
+    primary.renew(1, 110.0)
+    primary.promote(200.0, 0.0)
+    primary.stalls.check(203.0, inf, blocked_s=3.0)
+    if has_checkpoint:
+        primary.checkpoint(1, 20)
+    assert primary.lookup(1).expires_at == 263
+
+
+@pytest.mark.parametrize(("continues", "expected"), [(False, [2, 8, 20]), (True, [20, 20, 20])])
+def test_short_stalls_extend_by_less_than_the_ttl_unless_they_are_parts_of_one(continues, expected) -> None:
+    stalls = Stalls()
+    stalls.check(0.0, 0.0)
+    for second in range(1, 21):
+        stalls.check(second, second, blocked_s=1.0, continues=continues)  # both late and blocked
+    assert [stalls.extension_s(0.0, ttl) for ttl in (4, 10, 60)] == expected
+
+
+def test_a_restart_with_a_longer_election_timeout_raises_short_ttls(backend) -> None:
+    Lessor(backend, 2).grant(1, 2)
+    restarted = Lessor(backend, 8)
+    restarted.load([])
+    restarted.load_some()
+    assert restarted.lookup(1).ttl == 8
