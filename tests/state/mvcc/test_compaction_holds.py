@@ -49,6 +49,15 @@ def test_queued_compactions_remove_nothing_that_a_hold_needs(disk: Disk, order: 
         assert len(list(disk.backend.items(Bucket.KEY))) == 6 - min(holds)
 
 
+@pytest.mark.parametrize("revision", [2, 3, 4, 5])
+def test_a_hold_keeps_the_previous_values_of_later_events(disk: Disk, revision: int) -> None:
+    events = [*disk.put(b"a", b"1"), *disk.put(b"a", b"2"), *disk.delete(b"a"), *disk.put(b"a", b"3")]
+    disk.store.hold(1)
+    disk.store.compact(revision)
+    disk.store.compactor.step()
+    assert list(map(disk.store.held_previous, events)) == [None, events[0].kv, events[1].kv, None]
+
+
 def test_nothing_is_removed_during_a_snapshot(disk: Disk) -> None:
     disk.put(b"a")
     disk.put(b"a")

@@ -126,6 +126,11 @@ def crash(history: History) -> None:
     history.reopen()
 
 
+def restart(history: History) -> None:
+    history.step(history.rng.randrange(15))
+    history.store.compactor.restart()
+
+
 def import_ours(history: History) -> None:
     history.step(history.rng.randrange(15))
     history.import_from(history.records())
@@ -148,15 +153,7 @@ def stop_an_earlier_release(history: History) -> None:
     history.reopen()
 
 
-@pytest.mark.parametrize(
-    "interrupt",
-    [
-        crash,
-        stop_an_earlier_release,
-        pytest.param(import_ours, marks=pytest.mark.release),
-        pytest.param(import_etcds, marks=pytest.mark.release),
-    ],
-)
+@pytest.mark.parametrize("interrupt", [crash, restart, stop_an_earlier_release, import_ours, import_etcds])
 def test_an_interrupted_compaction_leaves_the_same_records(history: History, interrupt) -> None:
     for _ in range(sized(60, 3000)):
         for _ in range(history.rng.choice((1, 1, 2))):
@@ -181,7 +178,6 @@ def test_a_restore_that_marks_its_revision_compacted_is_compacted(history: Histo
     assert history.store.hash_kv(1000).compact_revision == 1000
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("digests_max", [500_000, 600, 8])
 def test_the_hash_of_a_compaction_is_etcds_or_missing(history: History, digests_max: int) -> None:
     """With little memory for digests, a hash may be missing, but it never has another value."""

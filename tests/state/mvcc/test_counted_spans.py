@@ -70,6 +70,22 @@ def test_each_view_of_a_staged_write_has_its_own_count(disk):
         store.switch_view()
 
 
+def test_overlapping_spans_give_no_wrong_count():
+    spans, random, live = CountedSpans(), Random(1), set()
+    keys = [bytes([number]) for number in range(1, 16)]
+    for _ in range(1000):
+        start, end = sorted(random.sample(keys, 2))
+        bound, count = spans.next_span(start, end)
+        assert start < bound <= end
+        assert count in (None, sum(start <= key < bound for key in live))
+        spans.add(start, end, sum(start <= key < end for key in live))
+        if random.random() < 0.3:
+            live ^= {key := random.choice(keys)}
+            spans.invalidate(key)
+        if random.random() < 0.02:
+            spans.clear()
+
+
 def test_the_cache_is_bounded():
     spans, long_key = CountedSpans(), b"z" * SPAN_KEY_BYTES_MAX
     for number in range(SPANS_MAX + 1):

@@ -279,6 +279,7 @@ def test_the_scrubber_adds_checksums_and_fills_the_filter(disk):
     written_rows = list(disk.backend.items(Bucket.INDEX))
     remove_checksums(disk)
     known = disk.reopen().known_keys
+    assert not any(CrossCheck(disk.backend, disk.backend.explain, 3, may_write=lambda: False).steps())
     assert list(disk.backend.items(Bucket.INDEX)) != written_rows
     assert not known.is_complete
     check = CrossCheck(disk.backend, disk.backend.explain, 3, known_keys=known, may_write=lambda: True)

@@ -139,6 +139,31 @@ def test_a_count_needs_no_scan_if_few_of_many_keys_have_changed(disk: Disk):
     assert rows_of(spy.scanned, Bucket.INDEX) < 200
 
 
+def test_a_later_change_at_the_border_of_a_segment_is_counted_once(disk: Disk):
+    disk.store = store = Store(disk.backend, segment_keys_max=4)
+    disk.put_all(KEYS[:100])
+    for place in range(40, 60):
+        disk.delete(KEYS[place])
+        disk.put(KEYS[place])
+        for revision, count in ((store.revision - 2, 1), (store.revision - 1, 0)):
+            up_to = store.range(b"k", KEYS[place] + b"+", revision=revision, count_only=True)
+            from_on = store.range(KEYS[place], b"l", revision=revision, count_only=True)
+            assert (up_to.count, from_on.count) == (place + count, 99 - place + count)
+
+
+@pytest.mark.parametrize("is_cold", [False, True])
+@pytest.mark.parametrize("keys", [10, 100])
+def test_a_count_omits_a_key_that_comes_and_goes_after_its_start(disk: Disk, keys, is_cold):
+    disk.store = store = Store(disk.backend, segment_keys_max=4)
+    disk.put_all(KEYS[:keys])
+    disk.put(b"k0008+")
+    disk.backend.is_cold = is_cold
+    reader = store.open_range(RangeRequest(key=b"k", range_end=b"l", revision=2, count_only=True))
+    disk.delete(b"k0008+")
+    reader.read_all()
+    assert reader.count == keys
+
+
 @pytest.mark.parametrize("segment_keys", [4, 2048])
 def test_counts_are_right_at_every_revision_and_inside_a_txn(disk: Disk, segment_keys):
     disk.store = store = Store(disk.backend, segment_keys_max=segment_keys, rows_max=7)

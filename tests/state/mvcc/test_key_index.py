@@ -2,13 +2,21 @@
 
 import random
 from bisect import bisect_right
+from itertools import product
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from etcdpy.state.mvcc import Store
-from etcdpy.state.mvcc.key_index import depth_of, entry_at
-from etcdpy.state.mvcc.records import main_of
+from etcdpy.state.mvcc.key_index import (
+    decode_live_entry,
+    depth_of,
+    encode_entry,
+    entry_at,
+    has_checksum,
+    sum_of_key,
+)
+from etcdpy.state.mvcc.records import encode_main, encode_revision, main_of
 from etcdpy.storage.backend import Backend, BackendError, Bucket
 
 if TYPE_CHECKING:
@@ -82,3 +90,11 @@ def test_a_database_from_before_the_links_is_refused_and_left_unchanged(tmp_path
         Store(backend)
     assert backend.pending_operations == 0
     backend.close()
+
+
+@pytest.mark.parametrize("lease", [0, -5])
+def test_an_entry_has_any_version_and_the_low_bits_of_its_depth(lease: int) -> None:
+    for version, depth in product([1, 255, 256, 65_535, 65_536, 65_537], repeat=2):
+        entry = encode_entry(sum_of_key(b"k"), encode_revision(9), 7, version, lease, depth, encode_main(7))
+        assert decode_live_entry(entry) == (7, version, lease, depth % 65_536)
+        assert has_checksum(b"k", entry)

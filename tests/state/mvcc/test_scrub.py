@@ -17,7 +17,7 @@ from etcdpy.state.mvcc.scrub import CrossCheck, check_small_buckets
 from etcdpy.storage.backend import NAMES, Backend, BackendCorrupt, Bucket, Reader
 from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.backend.structure import check_structure
-from tests.state.mvcc.damaging import change_file, flip
+from tests.state.mvcc.damaging import change_file, flip, flipped
 from tests.support.tiers import sized
 
 if TYPE_CHECKING:
@@ -138,7 +138,8 @@ def test_damaged_small_bucket_is_found(disk: Disk) -> None:
     assert scrub(disk) == {Finding("the bucket authUsers does not match its checksum")}
 
 
-def test_checksums_are_completed_after_an_earlier_release_has_written(disk: Disk) -> None:
+@pytest.mark.parametrize("defragments", [False, True])
+def test_checksums_are_completed_after_an_earlier_release_has_written(disk: Disk, defragments: bool) -> None:
     disk.put(b"a", b"precious")
     disk.backend.close()
     with lmdb.open(str(disk.path), subdir=False, max_dbs=1, lib_version=ENGINE) as env:
@@ -147,12 +148,38 @@ def test_checksums_are_completed_after_an_earlier_release_has_written(disk: Disk
             txn.delete(encode_revision(2), db=sums)
             txn.put(encode_revision(1), b"gone", db=sums)
     disk.open()
-    assert scrub(disk) == set()
+    if defragments:
+        disk.backend.defragment(lambda error: None)
+    else:
+        assert scrub(disk) == set()
     disk.reopen()
     assert disk.backend.has_all_sums
     assert scrub(disk) == set()
     change_file(disk, b"precious", b"previous")
     assert {finding.key for finding in scrub(disk)} == {b"a"}
+
+
+@pytest.mark.parametrize("has_lost_a_row", [False, True])
+def test_the_filter_never_rules_out_a_stored_key(disk: Disk, has_lost_a_row: bool) -> None:
+    backend, known = disk.backend, disk.store.known_keys
+    disk.put_all(KEYS)
+    if has_lost_a_row:
+        backend.delete(Bucket.INDEX, b"c")
+    assert not any(map(known.lacks, KEYS))
+    for _ in CrossCheck(backend, backend.explain, 3, known_keys=known).steps():
+        assert not any(map(known.lacks, KEYS))
+    assert known.is_complete != has_lost_a_row
+
+
+def test_a_damaged_record_gives_no_earlier_compaction_a_wrong_hash(disk: Disk) -> None:
+    disk.put(b"a", b"precious")
+    disk.compact(2)
+    disk.put(b"a")
+    disk.backend.flush_sync()
+    with flipped(disk, disk.path.read_bytes().index(b"precious"), 1):
+        disk.compact(3)
+    assert disk.store.compactor.findings
+    assert disk.store.compactor.hashes.find(2) is None
 
 
 @pytest.mark.parametrize("is_resumed", [False, True])

@@ -315,6 +315,7 @@ class StoreMachine:
         self.read_one(rng.choice(KEYS))
         self.versions(rng.choice(KEYS), rng.randint(1, 3))
         self.watch()
+        self.watch_one(rng.choice(KEYS))
         self.hash()
 
     def read(self, key: bytes, range_end: bytes, limit: int, revision: int) -> None:
@@ -395,6 +396,15 @@ class StoreMachine:
             for sub, event in enumerate(events)
         ]
         assert found == expected
+
+    def watch_one(self, key: bytes) -> None:
+        """The events of one key are found through its links, except at the compacted revision."""
+        store = self.store
+        oldest = max(store.compact_revision, 1)
+        for start in (oldest, self.rng.randint(oldest, store.revision)):
+            end = self.rng.randint(start, store.revision)
+            expected = [event for event in store.events_between(start, end) if event.key == key]
+            assert [event for event in store.events_between(start, end, key) if event.key == key] == expected
 
     def hash(self) -> None:
         revision = self.rng.randint(max(self.model.compact_revision, 1), self.model.revision)

@@ -56,6 +56,16 @@ def test_dropped_events_leave_narrow_spans(disk: Disk) -> None:
         assert (txn.has_dropped_events, txn.key_spans()) == (events_max == 2, [(b"a", b"c"), (b"z", b"z")])
 
 
+def test_spans_cover_the_keys_of_all_steps_in_any_order(disk: Disk) -> None:
+    disk.put_all([b"a", b"b", b"c", b"x"])
+    txn = disk.store.begin()
+    for keys in ([b"b", b"c", b"a"], [b"x"]):
+        for key in keys:
+            txn.delete_key(key)
+        txn.drop_events(0)
+    assert txn.key_spans() == [(b"a", b"c"), (b"x", b"x")]
+
+
 def test_a_read_holds_its_own_revision_or_the_default(disk: Disk) -> None:
     store = disk.store
     disk.put(b"a")
