@@ -1,12 +1,15 @@
 """A batch with more changes than one block, whose steps shelve them."""
 
 import random
+from queue import SimpleQueue
+from unittest.mock import patch
 
 import pytest
 
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.batch import BLOCK_KEYS_MAX, UNSHELVED_KEYS_MAX, Overlay
-from etcdpy.storage.backend.shelves import MISSING
+from etcdpy.storage.backend.errors import VolumeFull
+from etcdpy.storage.backend.shelves import MISSING, Shelves
 from tests.support.waiting import eventually
 
 
@@ -75,3 +78,83 @@ def test_shelved_changes_are_read_and_flushed(tmp_path, defragments):
         reports.pop(0)()
     check()
     backend.close()
+
+
+def assert_has_rows(backend, bucket, model):
+    """Compare each kind of read with a dict, in which the deleted keys have None."""
+    keys, values = list(model), list(model.values())
+    rows = sorted(row for row in model.items() if row[1] is not None)
+    assert [backend.get(bucket, key) for key in keys] == backend.get_many(bucket, keys) == values
+    if bucket is Bucket.KEY:
+        assert list(map(backend.unchecked_record, keys)) == values
+    else:
+        assert [backend.find(bucket, key, lambda *_: None) for key in keys] == values
+    assert list(backend.items(bucket)) == rows
+    for read, expected in ((backend.page, rows), (backend.value_page, [value for _, value in rows])):
+        found, position = [], b""
+        while position is not None:
+            page, position = read(bucket, position, None, 3)
+            found += page
+        assert found == expected
+    for end in keys[::5]:
+        assert backend.floor(bucket, b"", end) == max((row for row in rows if row[0] < end), default=None)
+
+
+@pytest.mark.patches
+@pytest.mark.parametrize("bucket", [Bucket.KEY, Bucket.INDEX])
+def test_every_read_finds_the_changes_in_every_layer(tmp_path, monkeypatch, bucket):
+    for name in ("batch.UNSHELVED_KEYS_MAX", "batch.BLOCK_KEYS_MAX", "shelves.SHELF_KEYS_MAX"):
+        monkeypatch.setattr(f"etcdpy.storage.backend.{name}", 4)
+    rng, loop = random.Random(1), SimpleQueue()
+    backend = Backend.open(tmp_path / "db", map_bytes=1 << 28, sync=False, call_soon=loop.put)
+    backend.waits_for_room = True
+    model = dict.fromkeys(b"%02d" % number for number in range(20))
+
+    def write():
+        for key in rng.sample(list(model), rng.choice((0, 2, 9))):
+            model[key] = value = rng.choice((None, rng.randbytes(2), rng.randbytes(2)))
+            backend.delete(bucket, key) if value is None else backend.put(bucket, key, value)
+        assert_has_rows(backend, bucket, model)
+
+    def write_in_steps():
+        public = dict(model)
+        backend.begin_staging()
+        for _ in range(rng.randrange(4)):
+            write()
+            backend.switch_view()
+            assert_has_rows(backend, bucket, public)
+            backend.switch_view()
+        backend.end_staging()
+        assert_has_rows(backend, bucket, model)
+
+    for _ in range(20):
+        write_in_steps()
+        with patch("etcdpy.storage.backend.backend.write_batch", side_effect=VolumeFull):
+            backend.flush()
+            write()
+            loop.get(timeout=60)()
+        backend.flush_before_staging(lambda error: None)  # adds the open batch to the frozen one
+        assert_has_rows(backend, bucket, model)
+        backend.retry_flush()
+        loop.get(timeout=60)()
+    backend.close()
+
+
+def test_a_scan_finds_the_keys_that_were_shelved_since_the_last_one():
+    shelves = Shelves()
+    for key, expected in ((b"b", [b"b"]), (b"a", [b"a", b"b"])):
+        shelves.add({key: b""})
+        assert shelves.keys(b"", None, 0) == expected
+
+
+def test_shelved_changes_make_a_flush_due(tmp_path):
+    count = UNSHELVED_KEYS_MAX + 1
+    backend = Backend.open(tmp_path / "db", batch_interval_s=5, batch_operations_max=count)
+    backend.begin_staging()
+    for number in range(count):
+        backend.put(Bucket.INDEX, b"%d" % number, b"")
+    backend.switch_view()
+    backend.switch_view()
+    backend.end_staging()
+    assert (backend.open_operations, backend.should_flush(1)) == (count, True)
+    backend.abandon()

@@ -5,12 +5,14 @@ import random
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
+from unittest.mock import Mock
 
 import pytest
 
-from etcdpy.foundation.systems.files import EXTENDS_MAPPED_FILES
+from etcdpy.foundation.systems.files import EXTENDS_MAPPED_FILES, PINS_MAPPED_FILES
 from etcdpy.storage.backend import Backend, BackendError, BackendFull, Bucket
 from etcdpy.storage.backend.committer import write_batch
+from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.long_keys import CHUNK
 from etcdpy.storage.backend.volume import Volume
 
@@ -304,3 +306,58 @@ def test_a_flush_that_finds_the_disk_full_takes_the_room_of_the_copy(
     assert backend.failure is None
     assert backend.entries(Bucket.LEASE) == ROWS // 10 + 1
     backend.close()
+
+
+@pytest.mark.patches
+def test_a_running_copy_keeps_free_what_is_needed_now(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("etcdpy.storage.backend.defragment.volume_of", lambda _: Volume(1, 1 << 30, 1 << 29))
+    monkeypatch.setattr("etcdpy.storage.backend.defragment.STEP_ROWS", 100)
+    loop: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+    backend = filled(tmp_path / "db", loop.put)
+    answers: list[BackendError | None] = []
+    backend.defragment(answers.append)
+    backend.keep_free(1 << 29)
+    while not answers:
+        loop.get(timeout=60)()
+    assert isinstance(answers[0], BackendFull)
+    backend.close()
+
+
+@pytest.mark.patches
+def test_a_backend_that_is_retired_in_the_last_step_keeps_its_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend = Backend.open(tmp_path / "db")
+    before = backend.path.stat().st_ino
+    monkeypatch.setattr(Copy, "_finish", lambda _: backend.retire())
+    backend.defragment(lambda error: None)
+    assert backend.path.stat().st_ino == before
+    backend.close()
+
+
+@pytest.mark.patches
+@pytest.mark.skipif(PINS_MAPPED_FILES, reason="the backend switches to the copy as it replaces the file")
+def test_a_flush_must_reach_a_copy_that_has_replaced_the_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The event loop has not learnt of the replacement yet, so the backend still uses the old file."""
+    loop: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+    backend = Backend.open(tmp_path / "db", call_soon=loop.put)
+    before = backend.path.stat().st_ino
+    backend.defragment(lambda error: None)
+    report = loop.get(timeout=60)
+    while backend.path.stat().st_ino == before:
+        report()
+        report = loop.get(timeout=60)
+    backend.put_record(b"flushed", b"x")
+    backend.flush_sync()
+    monkeypatch.setattr(Copy, "_write_changes", Mock(side_effect=BackendError("the disk has failed")))
+    backend.put(Bucket.LEASE, b"later", b"y")
+    with pytest.raises(BackendError, match="the disk has failed"):
+        backend.flush_sync()
+    backend.close()
+    again = Backend.open(tmp_path / "db")
+    assert (again.get(Bucket.KEY, b"flushed"), again.has_all_sums) == (b"x", True)
+    again.close()

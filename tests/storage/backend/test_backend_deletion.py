@@ -222,6 +222,7 @@ def test_the_old_file_stays_whole_if_its_replacement_is_not_durable(backend, tru
     answers = []
     backend.defragment(answers.append)
     assert "cannot replace" in str(answers[0])
+    assert backend.failure is answers[0], "later writes would go to a file without a name"
     backend.close()
     assert not truncations
 

@@ -4,14 +4,17 @@ import errno
 import gc
 import os
 import queue
+from contextlib import closing
 from typing import TYPE_CHECKING
 from unittest.mock import patch
 
+import lmdb
 import pytest
 
 from etcdpy.storage.backend import Backend, BackendClosed, BackendCorrupt, BackendError, BackendFull, Bucket
 from etcdpy.storage.backend.committer import Committer
 from etcdpy.storage.backend.errors import BackendLocked, VolumeFull
+from etcdpy.storage.backend.reader import PIECE_BYTES_MAX, PIECE_ROWS_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -287,6 +290,7 @@ def test_ten_thousand_keys_can_share_a_long_prefix(tmp_path: Path) -> None:
     assert [key for key, _ in backend.items(Bucket.INDEX)] == keys
     middle = [key for key, _ in backend.items(Bucket.INDEX, keys[5000], keys[5010])]
     assert middle == keys[5000:5010]
+    assert backend.value_page(Bucket.INDEX, keys[5000], None, 5) == ([b""] * 5, keys[5004] + b"\0")
     backend.close()
 
 
@@ -304,6 +308,22 @@ def test_a_page_of_keys_with_one_long_prefix_is_bounded(tmp_path, prefix_bytes, 
         found += [key for key, _ in rows]
     assert found == keys
     backend.close()
+
+
+@pytest.mark.parametrize(
+    ("bucket", "count", "value_bytes"),
+    [(Bucket.INDEX, PIECE_ROWS_MAX + 1, 0), (Bucket.KEY, 3, PIECE_BYTES_MAX // 2)],
+    ids=["many rows", "large records"],
+)
+def test_a_page_with_fewer_rows_than_requested_may_not_be_the_last(tmp_path, bucket, count, value_bytes):
+    keys = [b"%04d" % number for number in range(count)]
+    with closing(Backend.open(tmp_path / "db", map_bytes=MAP_BYTES, sync=False)) as backend:
+        backend.append(bucket, [(key, bytes(value_bytes)) for key in keys])
+        found, position = [], b""
+        while position is not None:
+            rows, position = backend.page(bucket, position, None, 2 * count)
+            found += [key for key, _ in rows]
+        assert found == [key for key, _ in backend.items(bucket)] == keys
 
 
 def test_a_batch_that_took_long_is_followed_by_a_longer_pause(
@@ -394,6 +414,83 @@ def test_a_flush_may_wait_for_room(threaded: Backend, loop: Loop, end: Callable[
     with threaded.view() as view:
         stored = list(view.items(Bucket.LEASE)), view.get(Bucket.META, b"consistent_index")
     assert stored == (([], None) if threaded.failure else (later, (7).to_bytes(8)))
+
+
+def fill_disk(backend: Backend, loop: Loop, done: Callable[[BackendError | None], None]) -> None:
+    """Let a flush find the disk full, so that it waits."""
+    backend.waits_for_room = True
+    with patch("etcdpy.storage.backend.backend.write_batch", side_effect=VolumeFull):
+        backend.flush_unless_full(done)
+        loop.run_one()
+
+
+@pytest.mark.patches
+def test_a_disk_counts_as_full_only_until_the_flush_is_retried(threaded: Backend, loop: Loop) -> None:
+    errors: list[BackendError | None] = []
+    threaded.flush_unless_full(errors.append)
+    loop.run_one()
+    assert errors.pop() is None
+    fill_disk(threaded, loop, errors.append)
+    threaded.flush_unless_full(errors.append)
+    assert [type(error) for error in errors] == [VolumeFull, VolumeFull]
+    threaded.retry_flush()
+    # The committer has the frozen batch again, so nothing may be added to it.
+    threaded.put(Bucket.LEASE, b"a", b"1")
+    threaded.flush_before_staging(errors.append)
+    threaded.stop_waiting()
+    assert (errors[2:], threaded.failure) == ([], None)
+    loop.run_one()
+    loop.run_one()
+    assert (errors[2:], threaded.lack_of_room, threaded.entries(Bucket.LEASE)) == ([None], None, 1)
+
+
+@pytest.mark.patches
+def test_records_that_wait_for_room_count_once(threaded: Backend, loop: Loop) -> None:
+    threaded.put_record(b"a", bytes(50_000))
+    fill_disk(threaded, loop, lambda error: None)
+    threaded.put_record(b"b", bytes(50_000))
+    threaded.flush_before_staging(lambda error: None)
+    waiting_bytes = threaded.live_bytes
+    threaded.retry_flush()
+    loop.run_one()
+    assert waiting_bytes == threaded.live_bytes > 100_000
+
+
+def test_a_failed_read_during_a_flush_counts_no_record_twice(threaded: Backend, loop: Loop) -> None:
+    threaded.put_record(b"a", bytes(50_000))
+    threaded.flush()
+    report = loop.reports.get(timeout=60)
+    threaded.explain(lmdb.CorruptedError("a page is damaged"))
+    assert threaded.entries(Bucket.KEY) == 1, "the new read transaction has the frozen batch"
+    assert 50_000 < threaded.quota_bytes < 100_000
+    report()
+
+
+@pytest.mark.patches
+def test_a_backend_closes_on_a_full_disk(threaded: Backend, loop: Loop) -> None:
+    fill_disk(threaded, loop, lambda error: None)
+    threaded.close()
+    assert isinstance(threaded.failure, BackendClosed)
+
+
+def test_nothing_is_flushed_or_staged_after_writing_has_stopped(threaded: Backend) -> None:
+    errors: list[BackendError | None] = []
+    threaded.put(Bucket.LEASE, b"a", b"1")
+    threaded.stop_writing()
+    threaded.flush_before_staging(errors.append)
+    assert [type(error) for error in errors] == [BackendError]
+    threaded.close()
+    with closing(Backend.open(threaded.path)) as again:
+        assert again.get(Bucket.LEASE, b"a") is None
+
+
+def test_a_late_report_does_not_end_the_next_flush(threaded: Backend, loop: Loop) -> None:
+    threaded.flush()
+    threaded.flush_sync()
+    threaded.put(Bucket.LEASE, b"a", b"1")
+    threaded.flush()
+    loop.run_one()
+    assert (threaded.is_flushing, threaded.get(Bucket.LEASE, b"a")) == (True, b"1")
 
 
 @pytest.mark.parametrize("number", [errno.ESTALE, errno.ENOENT], ids=["an error", "an outdated cache"])
