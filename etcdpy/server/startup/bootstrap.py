@@ -65,7 +65,7 @@ lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.foundation.systems.shells import SHELL
 lazy from etcdpy.server.startup.advice import missing_log, way_out
-lazy from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
+lazy from etcdpy.server.startup.force_new_cluster import is_removed, new_cluster_entries, other_voters
 
 BOOTSTRAP_TERM = 1
 PRIVATE_MODE = 0o700
@@ -615,6 +615,11 @@ def _force_new_cluster(
     if recovered.hard_state is None:
         raise DataDirectoryError(
             f"{log.directory} has no entries: there is nothing to make a new cluster from"
+        )
+    if is_removed(identity.member_id, state.membership, recovered.entries):
+        raise DataDirectoryError(
+            "this member's data has its own removal, so --force-new-cluster would leave no member. Nothing "
+            f"was changed. {way_out(config.data_dir, config.wal_dir, is_alone=True)}"
         )
     entries, hard_state = new_cluster_entries(
         identity.member_id,

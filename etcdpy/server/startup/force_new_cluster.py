@@ -66,6 +66,15 @@ def other_voters(
     return [record for record in membership.members if record.id != member_id and not record.is_learner]
 
 
+def is_removed(member_id: int, membership: Membership, log: Sequence[WireEntry]) -> bool:
+    """Return whether the member is removed once the whole log is applied. Its ID can never be added again."""
+    encoded = (entry.Data for entry in log if entry.Type == EntryType.CONF_CHANGE)
+    changes = map(raft_codec.decode_conf_change, encoded)
+    return membership.is_removed(member_id) or any(
+        change.type is ConfChangeType.REMOVE_NODE and change.node_id == member_id for change in changes
+    )
+
+
 def _members_at(membership: Membership, applied: int, log: Sequence[WireEntry]) -> dict[int, bool]:
     """Return a map from member ID to learner status, as it will be once the whole log is applied."""
     learner_by_id = {member.id: member.is_learner for member in membership.members}

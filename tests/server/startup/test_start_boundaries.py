@@ -301,6 +301,18 @@ def test_a_forced_start_knows_the_changes_that_are_only_in_the_log(at_snapshot, 
     assert not other_voters(crashed(twin, KEEPS_SYNCED))
 
 
+@pytest.mark.parametrize("place", ["uncommitted", "committed", "database"])
+def test_a_forced_start_refuses_a_member_that_its_data_removes(at_snapshot, place):
+    twin = crashed(at_snapshot, KEEPS_ALL)
+    if place == "database":
+        twin.machine.database.buckets[Bucket.MEMBERS_REMOVED] = {b"%x" % twin.machine.id: b"removed"}
+    else:
+        append_changes(twin, [ConfChange(ConfChangeType.REMOVE_NODE, twin.machine.id)], place == "committed")
+    with pytest.raises(DataDirectoryError, match=r"its own removal.*etcdpyutl recover"):
+        open_parts(twin, force_new_cluster=True)
+    assert len(other_voters(crashed(twin, KEEPS_ALL))) == 2
+
+
 @pytest.mark.parametrize("is_outdated", [False, True])
 @pytest.mark.parametrize("changed", [(1, 0), (0, 1)], ids=["member", "cluster"])
 def test_a_database_with_other_ids_is_neither_used_nor_replaced(at_snapshot, changed, is_outdated):
