@@ -30,7 +30,8 @@ class Bench:
         self.store = FakeStore()
         self.hub = WatchHub(self.store)
         scheduler = Scheduler(lambda step: self.call_later(0.002, step), self.clock.time, slice_s=0.0)
-        self.delivery = WatchDelivery(self.hub, scheduler, self.clock.time, self, WatchTimes())
+        self.times = WatchTimes()
+        self.delivery = WatchDelivery(self.hub, scheduler, self.clock.time, self, self.times)
         self.batches = defaultdict(list)
         self.connection = WatchConnection()
         self.accepts = True
@@ -164,6 +165,60 @@ def test_a_writer_that_waits_for_its_events_is_not_paused_again(bench):
     bench.wait(1.1 * PAUSE_S)
     bench.put(b"a")
     assert bench.batches[watcher] == [1] * 11
+
+
+@pytest.mark.parametrize(("on_each", "sizes"), [(32, [1] * 9 + [3]), (31, [1] * 12)])
+def test_a_crowd_is_paused_as_soon_as_its_load_is_heavy(bench, on_each, sizes):
+    for stream in [Stream(bench) for _ in range(32)]:
+        for watch_id in range(on_each):
+            watcher = bench.hub.watch(b"a", watch_id=watch_id, sink=stream)
+    bench.put(*[b"a"] * 12)
+    bench.wait(1)
+    assert bench.batches[watcher] == sizes
+
+
+def test_a_backlog_that_is_found_during_a_pause_loses_no_revision(bench):
+    watcher = bench.watch(b"a", 1000)
+    bench.put(*[b"a"] * 8)
+    for _ in range(10):  # too large for one response
+        bench.hub.collect(bench.store.revision + 1, bench.store.write((b"a", bytes(10_000))))
+    bench.delivery.deliver()
+    bench.wait(1)
+    assert bench.batches[watcher] == [1] * 8 + [6, 4]
+
+
+def test_nothing_is_merged_or_paused_as_long_as_a_watcher_is_alone_on_its_stream(bench):
+    watcher = bench.watch(b"a", 1000)
+    bench.put_at_once(b"a", 10)
+    alone = bench.watch_alone(b"a")
+    bench.put_at_once(b"a", 10)
+    bench.wait(1.5 * PAUSE_S)
+    bench.put(b"a")
+    assert bench.batches[alone] == [1] * 11
+    bench.hub.cancel(alone)
+    bench.put_at_once(b"a", 10)
+    assert bench.batches[watcher] == [10] + [1] * 11 + [10]
+
+
+def test_a_tick_delivers_what_a_failed_entry_has_left(bench):
+    watcher = bench.watch(b"a")
+    bench.hub.collect(2, bench.store.write((b"a", b"value")))
+    bench.delivery.tick(0, 0.1)
+    assert bench.batches[watcher] == [1]
+
+
+def test_each_response_and_interval_is_timed_once(bench):
+    bench.watch(b"a", 2)
+    bench.put(b"a", b"a")
+    assert bench.times.responses_s.count == 4
+    bench.watch(b"a", start=2)
+    bench.wait(1)
+    assert bench.times.responses_s.count == 5
+    for _ in range(3):
+        bench.hub.open_stream(Stream(bench))
+    for now in (0, 600):
+        bench.delivery.tick(now, 0.1)
+    assert (bench.times.responses_s.count, bench.times.intervals_s.count) == (5, 3)
 
 
 def test_a_pause_does_not_merge_what_is_no_backlog(bench):

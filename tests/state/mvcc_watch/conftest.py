@@ -84,6 +84,7 @@ class FakeStore:
             hold.release()
 
     def hold(self, revision: int) -> ReadHold:
+        assert revision >= self._oldest(), "a hold cannot bring back what is compacted"
         return ReadHold(self.holds, revision)
 
     def _oldest(self) -> int:

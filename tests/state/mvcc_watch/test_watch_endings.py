@@ -3,6 +3,7 @@
 import pytest
 
 from etcdpy.state.mvcc.watch import WatchHub
+from etcdpy.state.mvcc.watch.catch_up import KEY_PASS_REVISIONS
 from etcdpy.state.mvcc.watch.watcher import WatcherState
 from tests.state.mvcc_watch.conftest import finish, held_revisions, put
 
@@ -32,6 +33,23 @@ def test_compactions_wait_for_watchers_that_the_server_holds_back(store, hub, si
     hub.resume(sink)
     finish(hub)
     assert (sorted(sink.responses), sink.compactions, store.holds) == ([0, 1, 2, 3], [], set())
+
+
+def test_a_held_back_watcher_shares_no_hold_that_would_not_protect_it(store, hub, sink, sink_type):
+    for _ in range(9):
+        hub.watch(b"a", watch_id=0, sink=sink_type())
+    hub.watch(b"a", watch_id=1, sink=sink)
+    sink.capacity = 0
+    hub.hold_back(sink)
+    hub.collect(2, store.write((b"a", b"v")))
+    store.write((b"a", b"v"))
+    hub.put_off(3, [(b"a", b"a")])
+    hub.drain()
+    store.compact(3)
+    sink.capacity = 9
+    hub.resume(sink)
+    finish(hub)
+    assert (sink.compactions, sink.keys(1)) == ([], [(3, [b"a", b"a"])])
 
 
 @pytest.mark.parametrize("end", ["resume", "close_stream"])
@@ -69,6 +87,26 @@ def test_a_damaged_previous_value_ends_only_the_watchers_that_need_it(store, hub
         b"bac",
         b"c",
     ]
+
+
+def test_no_watcher_skips_an_event_whose_previous_value_is_damaged(store, hub, sink):
+    store.damaged = {event.kv for event in put(store, hub, b"a", b"b")}
+    for key in (b"a", b"b", b"c"):
+        put(store, hub, key)
+    for start in (3, 4, 5):
+        hub.watch(b"a", b"z", start, watch_id=start, sink=sink, prev_kv=True)
+    finish(hub)
+    assert ([watch_id for watch_id, _ in sink.errors], list(sink.responses)) == ([3, 4], [5])
+
+
+def test_a_damaged_record_of_one_key_ends_no_watcher_of_another(store, hub, sink):
+    store.damaged = {put(store, hub, b"a", b"b")[0].kv}
+    for _ in range(2 * KEY_PASS_REVISIONS):
+        put(store, hub, b"other")
+    for watch_id, key in enumerate([b"a", b"b"]):
+        hub.watch(key, b"", 2, watch_id=watch_id, sink=sink)
+    finish(hub)
+    assert (sink.errors, list(sink.responses)) == ([(0, "explained: damaged")], [1])
 
 
 def test_watchers_in_all_states_are_ended_once(store, hub, sink):

@@ -24,6 +24,7 @@ def test_a_deferred_watcher_gets_a_response_for_each_revision(store, hub, sink):
     hub.watch(b"k", start_revision=2, watch_id=2, sink=sink)
     finish(hub)
     assert sink.keys(1) == [(2, [b"k"]), (4, [b"k"])]
+    assert len({batch.origin for batch in sink.batches}) == 1, "a sink must recognize a pass"
     assert sink.keys(2) == [(5, [b"k", b"k"])]
 
 
@@ -37,12 +38,15 @@ def test_a_start_in_the_past_merges_only_until_the_watcher_has_caught_up(store, 
     assert sink.keys(1) == [(revision, [b"k"]) for revision in (2, 3, 4)]
 
 
-@pytest.mark.parametrize(("had_backlog", "sizes"), [(False, [1, 1, 1]), (True, [3])])
-def test_refused_revisions_are_merged_only_after_a_backlog(store, hub, sink, had_backlog, sizes):
-    hub.watch(b"k", watch_id=1, sink=sink)
+@pytest.mark.parametrize(
+    ("start", "had_backlog", "sizes"), [(0, False, [1, 1, 1]), (0, True, [3]), (1, False, [3])]
+)
+def test_refused_revisions_are_merged_only_after_a_backlog(store, hub, sink, start, had_backlog, sizes):
+    hub.watch(b"k", b"", start, watch_id=1, sink=sink)
     sink.capacity = 0
     for _ in range(3):
         put(store, hub, b"k")
+    finish(hub)
     sink.capacity = 3
     hub.resume(sink, had_backlog=had_backlog)
     finish(hub)
@@ -62,6 +66,15 @@ def test_many_deferred_watchers_that_are_far_behind_have_a_backlog(
         defer(store, hub)
     finish(hub)
     assert len(sink.keys(0)) == responses
+
+
+def test_many_events_in_few_revisions_are_no_backlog(store, hub, sink):
+    for watch_id in range(100):
+        hub.watch(b"k", b"l", watch_id=watch_id, sink=sink)
+    defer(store, hub)
+    put(store, hub, *(b"k%d" % number for number in range(9)))
+    finish(hub)
+    assert [len(keys) for _, keys in sink.keys(0)] == [1, 9]
 
 
 def test_a_watcher_that_resumes_after_any_header_misses_nothing(store, sink):

@@ -58,8 +58,9 @@ def test_split_responses_against_the_model(seed: int, monkeypatch: pytest.Monkey
 @pytest.mark.parametrize("seed", range(sized(48, 600)))
 def test_backlogs_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backlog, "BACKLOG_RESPONSES", 1 + seed % 2)
-    monkeypatch.setattr(backlog, "BACKLOG_REVISIONS", 1 + seed % 3)
+    monkeypatch.setattr(watch_outbox, "CROWD_WATCHERS", 1 + seed % 7 // 3)
     for module in (backlog, watch_outbox):
+        monkeypatch.setattr(module, "BACKLOG_REVISIONS", 1 + seed % 3)
         monkeypatch.setattr(module, "HEAVY_RESPONSES", seed % 5)
     play(seed)
 
@@ -98,6 +99,7 @@ def play(seed: int) -> None:
     for change in rng.choices(list(weights), list(weights.values()), k=200):
         change()
         machine.check_counts()
+        machine.forgive_lags()
     machine.settle()
     machine.close()
 
@@ -118,6 +120,7 @@ class CheckingSink:
         self.machine = machine
         self.connection = WatchConnection()
         self.capacity = -1  # without a limit
+        self.is_held_back = False
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
         machine, expected = self.machine, self.machine.open[watcher]
@@ -136,7 +139,8 @@ class CheckingSink:
                 assert received[0].kv.mod_revision == revision, "revisions are merged"
             machine.delivered.update(events=len(received), responses=1)
         else:
-            expected.is_protected = False
+            is_complete = expected.events[0].mod_revision > machine.store.compact_revision
+            expected.is_protected &= self.is_held_back and is_complete
             expected.may_merge = True
         if machine.rng.random() < 0.02:
             machine.cancel()
@@ -258,11 +262,13 @@ class WatchMachine:
         sink = self.rng.choice(self.sinks)
         sink.capacity = self.rng.randrange(3)
         if self.rng.random() < 0.5:
+            sink.is_held_back = True
             self.hub.hold_back(sink)
 
     def resume(self) -> None:
         for sink in self.sinks:
             sink.capacity = -1
+            sink.is_held_back = False
             self.hub.resume(sink)
 
     def tick(self) -> None:
@@ -307,6 +313,13 @@ class WatchMachine:
             event.kv for event in self.rng.sample(self.written[-8:], min(1, len(self.written)))
         }
 
+    def forgive_lags(self) -> None:
+        """A watcher that has caught up is like a new one."""
+        for watcher, expected in self.open.items():
+            if watcher.state is WatcherState.SYNCED and not expected.events:
+                expected.is_protected = True
+                expected.may_merge = False
+
     def settle(self) -> None:
         self.resume()
         self.hub.flush()
@@ -317,6 +330,7 @@ class WatchMachine:
         assert not any(expected.events for expected in self.open.values())
         assert not self.store.holds
         assert (self.hub.slow_watchers, self.hub.pending_revisions, self.unanswered) == (0, 0, 0)
+        assert not any(group.unsent_revisions for group in self.hub._watchers.synced.groups())
 
     def close(self) -> None:
         while self.open:

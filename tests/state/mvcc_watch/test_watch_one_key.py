@@ -84,6 +84,18 @@ def test_a_key_with_many_versions_is_read_in_steps(store, sink):
         assert [event.kv.version for _, one in responses for event in one.events] == list(range(1, 3001))
 
 
+def test_a_pass_for_one_key_serves_no_watcher_of_a_range_that_begins_with_it(store, sink):
+    keys = [b"a", b"a\0", b"ab"]
+    write(store, *keys)
+    for _ in range(400):
+        write(store, b"other")
+    hub = WatchHub(store)
+    for watch_id, range_end in enumerate([b"b", b"a\0\0", b"a\0", b""]):
+        hub.watch(b"a", range_end, 2, watch_id=watch_id, sink=sink)
+    finish(hub)
+    assert [sink.keys(watch_id)[0][1] for watch_id in range(4)] == [keys, keys[:2], keys[:1], keys[:1]]
+
+
 def assert_nothing_is_hidden(store, start):
     expected = [row for row in read(store, start, store.revision) if row[0] == b"a"]
     with suppress(BackendCorrupt):

@@ -154,12 +154,52 @@ def test_a_watcher_that_resumes_while_the_outbox_is_full_receives_nothing_twice(
     assert sink.keys(0) == [(3, KEYS[:2])]
 
 
-def test_progress_is_never_behind_a_watcher_that_has_started_meanwhile(store, hub, sink):
+@pytest.mark.parametrize("steps", range(4))
+def test_a_watcher_that_catches_up_with_its_own_queued_events_gets_them_once(
+    store, hub, sink, sink_type, steps
+):
+    watch(hub, sink)
+    watch(hub, sink_type(), steps * ROWS)
+    sink.capacity = 0
+    for keys in (KEYS[:ROWS], KEYS[:ROWS], KEYS[:ROWS]):
+        collect(store, hub, *keys)
+    hub.flush()
+    sink.capacity = 9
+    hub.resume(sink)
+    hub.catch_up()
+    hub.drain()
+    finish(hub)
+    assert sink.keys(0) == [(revision, KEYS[:ROWS]) for revision in (2, 3, 4)]
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_each_deferral_waits_for_all_events_that_are_queued_by_then(store, hub, sink, sink_type, is_damaged):
+    (old,) = put(store, hub, b"b")
+    hub.watch(b"a", b"c", watch_id=1, sink=sink, prev_kv=True)
+    hub.watch(b"z", watch_id=0, sink=sink)
+    watch(hub, sink_type(), 5 * ROWS)
+    collect(store, hub, b"k")
+    hub.put_off(store.write((b"z", b"v"))[0].mod_revision, [(b"z", b"z")])
+    collect(store, hub, b"k")
+    collect(store, hub, b"a")
+    if is_damaged:
+        store.damaged = {old.kv}
+        collect(store, hub, b"b")
+    else:
+        hub.put_off(store.write((b"b", b"v"))[0].mod_revision, [(b"b", b"b")])
+    hub.flush()
+    finish(hub)
+    assert [keys for _, keys in sink.keys(1)] == ([[b"a"]] if is_damaged else [[b"a"], [b"b"]])
+    assert len(sink.errors) == is_damaged
+
+
+@pytest.mark.parametrize("place", [0, 2 * ROWS])
+def test_progress_is_never_behind_a_watcher_that_has_started_meanwhile(store, hub, sink, place):
     watchers, answers = watch(hub, sink, 2 * ROWS), []
     collect(store, hub, b"k")
     hub.request_progress(watchers, answers.append)
     collect(store, hub, b"other")
-    watchers += watch(hub, sink)
+    watchers.insert(place, *watch(hub, sink))
     finish(hub)
     hub.request_progress(watch(hub, sink, start=4), answers.append)
     assert answers == [3, None]
@@ -174,6 +214,18 @@ def test_older_events_make_a_progress_response_unnecessary(store, hub, sink):
     assert sink.progresses == []
     hub.tick(1200)
     assert sink.progresses == [(2, 2)]
+
+
+@pytest.mark.parametrize("start", [1, 4])
+def test_a_watcher_without_events_gets_progress_however_it_has_started(store, hub, sink, start):
+    put(store, hub, b"other")
+    watch(hub, sink, start=start, progress_notify=True)
+    hub.tick(0)
+    for _ in range(2):
+        put(store, hub, b"other")
+    finish(hub)
+    hub.tick(600)
+    assert [revision for _, revision in sink.progresses] == [4]
 
 
 def test_a_deferred_revision_affects_exactly_the_watchers_of_its_spans(store, hub, sink):

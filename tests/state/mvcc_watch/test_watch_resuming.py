@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from etcdpy.state.mvcc.watch import WatchHub
+from etcdpy.state.mvcc.watch import WatchHub, catch_up
 from etcdpy.state.mvcc.watch.catch_up import RESTING_REVISIONS
 from etcdpy.state.mvcc.watch.index import WatcherIndex
 from tests.state.mvcc_watch.conftest import finish, put
@@ -110,18 +110,61 @@ def test_watchers_of_a_rest_that_start_at_one_revision_share_their_response(stor
     assert (len(sink.batches), len(set(map(id, sink.batches)))) == (20, 2)
 
 
-def test_a_compaction_behind_an_idle_watcher_does_not_end_it(store, sink):
+def test_damage_ends_only_the_watchers_of_a_rest_that_need_the_record(store, sink):
+    events = [store.write((b"a", b"v"))[0] for _ in range(2 * RESTING_REVISIONS)]
+    hub = WatchHub(store)
+    hub.passes.on_rest = lambda _: None
+    hub.watch(b"x", b"y", 2, watch_id=0, sink=sink)
+    finish(hub)
+    store.damaged = {events[0].kv}
+    for start in (2, 3):
+        hub.watch(b"a", b"b", start, watch_id=start, sink=sink)
+    hub.passes.end_rest()
+    finish(hub)
+    assert (sink.errors, list(sink.responses)) == ([(2, "damaged")], [3])
+
+
+@pytest.mark.patches
+def test_a_rest_follows_the_rows_read_and_the_watchers_of_the_last_one(store, sink, monkeypatch):
+    store.write(*((b"%d" % number, b"v") for number in range(1000)))
+    hub, rests = WatchHub(store), []
+    hub.passes.on_rest = rests.append
+    for arrivals, rest_s_max in [(1, 1), (30, 1), (1, 1), (30, 0.07)]:
+        monkeypatch.setattr(catch_up, "REST_S_MAX", rest_s_max)
+        for _ in range(arrivals):
+            hub.watch(b"x", b"y", 2, watch_id=0, sink=sink)
+        hub.passes.end_rest()
+        finish(hub)
+    assert rests == pytest.approx([0.05, 0.1, 0.05, 0.07])
+
+
+def test_many_watchers_become_synced_although_writes_make_each_pass_long(store, sink):
+    hub = WatchHub(store)
+    for _ in range(8):
+        hub.watch(b"x", b"y", 1, watch_id=0, sink=sink)
+    for _ in range(12):
+        put(store, hub, *(b"%d" % number for number in range(catch_up.KEY_PASS_REVISIONS)))
+        hub.catch_up(2)
+    assert hub.synced_watchers == 8
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_a_compaction_behind_an_idle_watcher_does_not_end_it(store, sink, is_refused):
     store.rows_max = ROWS
     hub = WatchHub(store)
-    for _ in range(4 * ROWS):
-        put(store, hub, b"other")
-    put(store, hub, b"a")
+    for key in [b"other"] * 4 * ROWS + [b"a"] + [b"other"] * ROWS * is_refused:
+        put(store, hub, key)
     hub.watch(b"a", b"b", 2, watch_id=1, sink=sink)
     for _ in range(2):
         hub.catch_up()
+    if is_refused:
+        sink.capacity = 0
+        finish(hub)
+        sink.capacity = 1
+        hub.resume(sink)
     store.compact(2 + 2 * ROWS)
     finish(hub)
-    assert (sink.compactions, sink.keys(1)) == ([], [(store.revision, [b"a"])])
+    assert (sink.compactions, [keys for _, keys in sink.keys(1)]) == ([], [[b"a"]])
 
 
 def test_a_compaction_ends_only_those_of_a_cohort_that_need_its_revisions(store, sink):
