@@ -10,6 +10,7 @@ from etcdpy.api.rpc.services.long_calls import STEP_CALLS_MAX
 from etcdpy.api.rpc.services.maintenance import Maintenance
 from etcdpy.api.rpc.services.usage import Usage
 from etcdpy.api.rpc.services.watch import PENDING_BYTES_MAX, Watch
+from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, decode_user_label
 from etcdpy.api.rpc.services.watch_rights import RESTING_STREAMS_MIN, STEP_WATCHERS_MAX, WITHDRAWN
 from etcdpy.proto import election_pb2, lock_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
@@ -185,6 +186,7 @@ def test_only_the_stream_that_has_lost_its_right_ends(scene, withdraw, is_checke
     assert has_ended(alice)
     assert not bob.call.closed
     assert (scene.hub.streams, scene.hub.synced_watchers, scene.hub.slow_watchers) == (1, 1, 0)
+    assert len(scene.service.streams) == 1
 
 
 @pytest.mark.parametrize("lag", ["past", "future", "slow"])
@@ -204,6 +206,70 @@ def test_a_watcher_that_is_not_synced_gets_nothing(scene, lag):
     assert b"secret" not in values(alice)
     scene.settle()
     assert has_ended(alice)
+
+
+@pytest.mark.parametrize(
+    ("user", "key", "range_end", "reason"),
+    [
+        ("alice", b"a", b"c", ""),
+        ("alice", b"", b"", ""),
+        ("alice", b"a", b"d", "permission denied"),
+        ("alice", b"a", b"\0", "permission denied"),
+        (None, b"a", b"", "user name is empty"),
+    ],
+)
+def test_a_new_watch_needs_the_right_to_its_whole_range(scene, user, key, range_end, reason):
+    scene.grant("alice", Permission.READ, b"\0", b"")
+    stream = UserStream(scene.service, scene.call(user))
+    stream.create(key, range_end=range_end)
+    assert [each.cancel_reason.rpartition(": ")[2] for each in stream.receive()] == [reason]
+
+
+def test_a_stale_jwt_is_refused_with_the_error_that_makes_a_client_log_in_again():
+    scene = Scene("jwt")
+    alice = UserStream(scene.service, scene.call("alice"))
+    scene.grant("bob", Permission.READ)
+    alice.create()
+    assert "revision of auth store is old" in alice.receive()[0].cancel_reason
+
+
+def test_a_withdrawal_concerns_a_watch_that_waits_but_none_that_has_ended(scene):
+    for _ in range(3):
+        scene.member.write(b"a")
+    scene.member.state.store.compact(3)
+    waiting, compacted = scene.watch("alice", start_revision=9), scene.watch("alice", start_revision=1)
+    scene.settle()
+    revoke_role(scene)
+    scene.settle()
+    assert (has_ended(waiting), compacted.call.closed) == (True, False)
+
+
+def test_the_proxy_learns_which_watches_have_the_same_user(scene):
+    def open_stream(user, is_proxy=True):
+        call = scene.call(user)
+        if is_proxy:
+            call.metadata[PACKS_METADATA] = "true"
+        return UserStream(scene.service, call)
+
+    def label(stream):
+        stream.create()
+        return decode_user_label(stream.receive()[0])
+
+    streams = [open_stream("alice"), open_stream("alice"), open_stream("bob"), open_stream("bob", False)]
+    alice, again, bob, direct = map(label, streams)
+    assert b"" != alice == again != bob
+    scene.auth.disable(pb.AuthDisableRequest())
+    assert (direct, label(streams[0])) == (None, b"")
+
+
+def test_enabling_authentication_checks_the_whole_range():
+    scene = Scene("certificate")
+    scene.auth.disable(pb.AuthDisableRequest())
+    bob = scene.watch("bob", range_end=b"d")
+    scene.auth.enable(pb.AuthEnableRequest())
+    scene.member.write(b"c", b"secret")
+    scene.settle()
+    assert (values(bob), has_ended(bob)) == ([], True)
 
 
 def test_enabling_authentication_ends_the_streams_without_a_permitted_user(scene):
@@ -259,6 +325,17 @@ def test_a_new_user_does_not_inherit_the_watches_of_a_certificate():
     assert (values(alice), has_ended(alice)) == ([], True)
 
 
+def test_a_stream_without_watches_serves_the_new_user_of_its_certificate():
+    scene = Scene("certificate")
+    alice = scene.watch("alice")
+    alice.send(cancel_request={"watch_id": 0})
+    replace_user(scene)
+    alice.create()
+    scene.settle()
+    scene.member.write(b"a", b"1")
+    assert (values(alice), alice.call.closed) == ([b"1"], False)
+
+
 def test_no_progress_is_reported_past_a_withheld_event(scene):
     alice = scene.watch("alice")
     revoke_role(scene)
@@ -272,7 +349,8 @@ def test_no_progress_is_reported_past_a_withheld_event(scene):
 
 @pytest.mark.parametrize("steps", range(4))
 @pytest.mark.parametrize("place", [0, -1])
-def test_a_withdrawal_during_the_check_of_another_is_not_missed(steps, place):
+@pytest.mark.parametrize("later_steps", [0, 1, 2])
+def test_a_withdrawal_during_the_check_of_another_is_not_missed(steps, later_steps, place):
     scene = Scene("simple")
     scene.grant("alice", Permission.READ, b"x", b"")
     keys = [b"a"] * (2 * STEP_WATCHERS_MAX + 1)
@@ -282,14 +360,23 @@ def test_a_withdrawal_during_the_check_of_another_is_not_missed(steps, place):
     for _ in range(steps):
         scene.step()
     scene.grant("alice", Permission.WRITE, b"x", b"")
+    for _ in range(later_steps):
+        scene.step()
+    if later_steps:
+        scene.member.write(b"x", b"secret")
     while not alice.call.closed and scene.steps:
         scene.step()
-    assert has_ended(alice)
+    assert (values(alice), has_ended(alice)) == ([], True)
 
 
 def test_withdrawals_in_a_row_share_a_pass_over_many_streams_and_leak_nothing_meanwhile(monkeypatch):
     timers = []
-    loop = SimpleNamespace(call_later=lambda _, callback: timers.append(callback))
+
+    def call_later(rest_s, callback):
+        assert rest_s < 0.1, "the rest of a few streams is short"
+        timers.append(callback)
+
+    loop = SimpleNamespace(call_later=call_later)
     monkeypatch.setattr("asyncio.get_running_loop", lambda: loop)
     scene = Scene("certificate")
     alice = scene.watch("alice")

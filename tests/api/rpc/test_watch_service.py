@@ -5,8 +5,10 @@ import pytest
 from etcdpy.api.rpc.services.watch import GRPC_OVERHEAD_BYTES, PENDING_BYTES_MAX, fragments
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
+from etcdpy.server.base.errors import Damaged, DataLoss
 from etcdpy.state.mvcc import records
 from etcdpy.state.mvcc.watch.events import encode_event, join_fields
+from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX
 from tests.api.rpc.fakes import WATCH, FakeConfig, FakeMember, Stream
 from tests.api.rpc.harness import run_async, serving_member
 
@@ -42,19 +44,20 @@ def test_watch_is_created_and_receives_events(member: FakeMember, stream: Stream
 
 
 def test_ids_start_at_zero_and_skip_used_ones(stream: Stream) -> None:
-    stream.create(watch_id=1)
-    for _ in range(3):
-        stream.create()
-    assert [response.watch_id for response in stream.receive()] == [1, 0, 2, 3]
+    for watch_id in (1, 2, 9, 0, 0):
+        stream.create(watch_id=watch_id)
+    stream.send(cancel_request={"watch_id": 3})
+    stream.create()
+    assert [response.watch_id for response in stream.receive()] == [1, 2, 9, 0, 3, 3, 4]
 
 
 def test_events_have_the_id_of_their_watch(member: FakeMember, stream: Stream) -> None:
-    for watch_id in (7, 300, 0, 5000, -5):
+    for watch_id in (7, 1023, 0, 1024, -5):
         stream.create(watch_id=watch_id)
     stream.create(b"b")
     stream.receive()
     member.write(b"a")
-    assert sorted(response.watch_id for response in stream.receive()) == [-5, 0, 7, 300, 5000]
+    assert sorted(response.watch_id for response in stream.receive()) == [-5, 0, 7, 1023, 1024]
 
 
 def rejection(stream: Stream) -> str:
@@ -188,6 +191,76 @@ def test_progress_request_returns_the_revision(member: FakeMember, stream: Strea
     stream.receive()
     stream.send(progress_request=pb.WatchProgressRequest())
     assert stream.receive() == []
+    member.state.hub.catch_up()
+    stream.send(progress_request=pb.WatchProgressRequest())
+    assert summaries(stream) == [(-1, 2, 0)]
+
+
+def summaries(stream: Stream) -> list[tuple[int, int, int]]:
+    """Return the ID, the header's revision and the number of events of each response."""
+    return [(each.watch_id, each.header.revision, len(each.events)) for each in stream.receive()]
+
+
+def collect(member: FakeMember, key: bytes) -> None:
+    txn = member.state.store.begin()
+    txn.put(key, b"")
+    events = txn.end()
+    member.state.hub.collect(member.state.store.revision, events)
+
+
+def test_collected_events_precede_a_cancellation(member: FakeMember, stream: Stream) -> None:
+    stream.create(watch_id=7)
+    collect(member, b"a")
+    stream.send(cancel_request={"watch_id": 7})
+    assert summaries(stream) == [(7, 1, 0), (7, 2, 1), (7, 2, 0)]
+
+
+def test_a_new_watch_gets_all_events_after_its_first_header(member: FakeMember, stream: Stream) -> None:
+    txn = member.state.store.begin()
+    txn.put(b"a", b"")
+    events = txn.end()
+    stream.create()
+    member.publish(events)
+    assert summaries(stream) == [(0, 1, 0), (0, 2, 1)]
+
+
+@pytest.mark.parametrize("error", [DataLoss("damaged"), Damaged()], ids=["last copy", "has peers"])
+def test_damage_ends_the_stream_only_if_another_member_can_serve_it(member, stream, error):
+    stream.create(watch_id=7)
+    stream.receive()
+    member.state.hub.end_all(error)
+    ended = [(each.watch_id, each.canceled, "damaged" in each.cancel_reason) for each in stream.receive()]
+    expected = ([], True) if isinstance(error, Damaged) else ([(7, True, True)], False)
+    assert (ended, stream.call.closed) == expected
+
+
+class TestProgressBehindOtherStreams:
+    @pytest.fixture(autouse=True)
+    def fill_outbox(self, member: FakeMember, stream: Stream) -> None:
+        stream.create(watch_id=7, progress_notify=True)
+        stream.receive()
+        member.state.hub.tick(0.0)
+        other = Stream(member)
+        for _ in range(STEP_ROWS_MAX + 1):
+            other.create(b"other")
+        collect(member, b"other")
+
+    def test_waiting_requests_share_a_later_response(self, member: FakeMember, stream: Stream) -> None:
+        for _ in range(3):
+            stream.send(progress_request={})
+        member.write(b"a")
+        assert summaries(stream) == [(-1, 2, 0), (7, 3, 1), (-1, 3, 0)]
+
+    def test_a_notification_is_not_ahead_of_the_events(self, member: FakeMember, stream: Stream) -> None:
+        member.state.hub.tick(600.0)
+        member.write(b"a")
+        assert summaries(stream) == [(7, 2, 0), (7, 3, 1)]
+
+    def test_a_newer_watch_that_lags_prevents_the_response(self, member: FakeMember, stream: Stream) -> None:
+        stream.send(progress_request={})
+        stream.create(b"other", start_revision=1)
+        member.state.hub.drain()
+        assert [each.created for each in stream.receive()] == [True]
 
 
 def test_progress_is_sent_periodically(member: FakeMember, stream: Stream) -> None:
@@ -228,12 +301,18 @@ class TestFragments:
         keys = [event.kv.key for part in parts for event in part.events]
         assert keys == [b"a%d" % number for number in range(10)]
 
+    def test_the_header_counts_towards_the_limit(self, member: FakeMember, stream: Stream) -> None:
+        stream.create(range_end=b"b", fragment=True, watch_id=-6)
+        for size in range(self.MAX // 2 - 50, self.MAX // 2 - 20, 4):
+            self.write(member, 2, size)
+        assert self.MAX - 9 <= max(map(len, stream.call.sent)) < self.MAX
+
     def test_response_without_fragment_option_is_not_split(self, member: FakeMember, stream: Stream) -> None:
-        stream.create(range_end=b"b")
+        stream.create(range_end=b"b", watch_id=6)
         stream.receive()
         self.write(member, 10, 130_000)
-        (whole,) = stream.receive()
-        assert (len(whole.events), whole.fragment) == (10, False)
+        self.write(member, 10, 230_000)
+        assert summaries(stream) == [(6, 2, 10), (6, 3, 10)]
 
     def test_single_event_and_small_response_are_not_split(self, member: FakeMember, stream: Stream) -> None:
         stream.create(range_end=b"b", fragment=True)
@@ -272,6 +351,7 @@ class TestSlowClients:
     @pytest.mark.parametrize(("responses", "sizes"), [(511, [1, 1, 1]), (512, [3])])
     def test_revisions_are_merged_only_behind_512_unsent_responses(self, member, stream, responses, sizes):
         stream.create()
+        member.write(b"a")  # what the client has read does not count
         stream.receive()
         stream.call.is_writable = False
         member.write(b"a", bytes(PENDING_BYTES_MAX // 2))
@@ -296,14 +376,58 @@ class TestSlowClients:
         member.write(b"a", bytes(30_000))
         assert len(stream.call.queued) == accepted
 
+    def test_four_revisions_are_no_backlog_however_many_watches_get_them(self, member, stream):
+        for _ in range(200):
+            stream.create()
+        stream.call.is_writable = False
+        for _ in range(4):
+            member.write(b"a", bytes(3000))
+        assert len(stream.call.queued) == 800
+
     def test_requests_of_a_slow_client_are_not_read(self, member: FakeMember, stream: Stream) -> None:
         stream.create()
         stream.call.is_writable = False
-        member.write(b"a", b"x" * (PENDING_BYTES_MAX + 1))
+        for _ in range(2):
+            member.write(b"a", b"x" * (PENDING_BYTES_MAX + 1))
+            member.write(b"a", b"refused")
+            stream.send()
+            assert not stream.call.is_reading
+            stream.call.flush()
+            assert stream.call.is_reading
+            member.state.hub.catch_up()
+            stream.call.flush()
+            assert stream.receive()[-1].events[0].kv.value == b"refused"
+
+    @pytest.mark.parametrize("spare_bytes", [0, 1])
+    def test_fewer_unsent_bytes_stop_requests_if_memory_is_short(
+        self, member, stream, monkeypatch, spare_bytes
+    ):
         stream.create()
-        assert not stream.call.is_reading
-        stream.call.flush()
-        assert stream.call.is_reading
+        stream.call.is_writable = False
+        member.write(b"a", bytes(100_000))
+        shared = stream.call.client.shared
+        monkeypatch.setattr(shared, "short_bytes", shared.memory.used + spare_bytes)
+        stream.send()
+        assert stream.call.is_reading == bool(spare_bytes)
+
+    @pytest.mark.patches
+    def test_each_shortage_of_memory_only_delays_the_events(self, member, stream, monkeypatch):
+        client, waiting, answers = stream.call.client, [], []
+        monkeypatch.setattr(client.shared, "short_bytes", 0)
+        client.wait = lambda call, need, size, resume: waiting.append(resume)
+        stream.create()
+        stream.create()
+        for last in (3, 5):
+            stream.receive()
+            client.has_room = lambda *_: False
+            member.write(b"a")
+            member.write(b"a")
+            member.state.store.compact(last)
+            client.has_room = lambda need, size, is_overdue: answers.append(is_overdue) or True
+            waiting.pop()()
+            member.state.hub.catch_up()
+            assert summaries(stream) == [(one, at, 1) for one in (0, 1) for at in (last - 1, last)]
+        assert (waiting, answers) == ([], [True, False, False, False] * 2)
 
     def test_slow_client_does_not_delay_other_streams(self, member: FakeMember, stream: Stream) -> None:
         other = Stream(member)
@@ -356,3 +480,9 @@ def test_joined_events_are_split_into_fragments_between_whole_events() -> None:
     assert max(map(len, messages)) < 400_000
     assert [response.fragment for response in responses] == [True, True, False]
     assert [event.kv.SerializeToString() for response in responses for event in response.events] == kvs
+
+
+@pytest.mark.parametrize("bytes_max", range(20, 30))
+def test_fragments_are_filled_to_just_below_the_limit(bytes_max: int) -> None:
+    sizes = [len(b"".join(parts)) for parts in fragments(b"prefix", [b"e"] * 99, bytes_max)]
+    assert set(sizes[:-1]) == {bytes_max - 1}

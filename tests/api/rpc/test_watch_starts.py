@@ -9,6 +9,9 @@ from etcdpy.api.rpc.services import watch_starts
 from etcdpy.api.rpc.services.watch import Watch
 from etcdpy.api.rpc.services.watch_starts import AHEAD_MAX
 from etcdpy.server.base.errors import Stopped
+from etcdpy.server.core.origin import UNBUMPED_KEY
+from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
+from etcdpy.storage.backend import Bucket
 from tests.api.rpc.fakes import FakeMember, Stream
 
 if TYPE_CHECKING:
@@ -24,7 +27,7 @@ class Scene:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *, is_rewound: bool = False) -> None:
         self.member = FakeMember()
-        self.now = 0.0
+        self.now = 5000.0
         self.member.clock = lambda: self.now
         self.member.delays_responses = True
         self.stream = Stream(self.member, Watch(self.member, is_rewound=is_rewound))
@@ -67,6 +70,11 @@ def test_a_far_start_is_cancelled_after_a_read_and_a_pause(scene: Scene, start: 
     scene.end_read()
     scene.write(3)  # once it is decided, coming closer does not save the watch
     assert scene.end_pause() == [(0, 1)]
+    assert scene.member.state.hub.synced_watchers == 0
+    scene.member.state.store.compact(3)
+    scene.create(2 * FAR)
+    scene.end_read()
+    assert scene.end_pause() == [(1, 3)]
 
 
 @pytest.mark.parametrize("start", [5, FAR - 1, 2**62, 2**63 - 3])
@@ -88,7 +96,7 @@ def test_a_near_start_is_cancelled_only_soon_after_a_rewind(monkeypatch: pytest.
     scene.end_read()
     scene.end_read()
     assert scene.end_pause() == [(3, 1)]
-    scene.now = watch_starts.RECONNECTION_S
+    scene.now += watch_starts.RECONNECTION_S
     scene.create(4, 4)
     assert not scene.member.delayed
 
@@ -131,3 +139,12 @@ def test_a_new_watch_with_the_same_id_is_not_cancelled(scene: Scene, is_decided:
     if not is_decided:
         scene.end_read()
     assert scene.end_pause() == []
+
+
+@pytest.mark.parametrize("has_run", [False, True])
+@pytest.mark.parametrize("is_bumped", [False, True])
+def test_only_the_first_start_after_a_restore_without_a_bump_is_a_rewind(is_bumped, has_run) -> None:
+    rows = {} if is_bumped else {(Bucket.IDENTITY, UNBUMPED_KEY): b"\x01"}
+    backend = SimpleNamespace(consistent_term=BOOTSTRAP_TERM + has_run, get=lambda *row: rows.get(row))
+    is_rewound = watch_starts.is_restored_without_bump(SimpleNamespace(backend=backend))
+    assert is_rewound == (not is_bumped and not has_run)
