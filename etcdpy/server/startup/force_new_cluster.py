@@ -68,7 +68,7 @@ def other_voters(
 
 def is_removed(member_id: int, membership: Membership, log: Sequence[WireEntry]) -> bool:
     """Return whether the member is removed once the whole log is applied. Its ID can never be added again."""
-    encoded = (entry.Data for entry in log if entry.Type == EntryType.CONF_CHANGE)
+    encoded = (entry.Data for entry in log if EntryType(entry.Type) is EntryType.CONF_CHANGE)
     changes = map(raft_codec.decode_conf_change, encoded)
     return membership.is_removed(member_id) or any(
         change.type is ConfChangeType.REMOVE_NODE and change.node_id == member_id for change in changes
