@@ -34,18 +34,31 @@ def way_out(
         is_alone: whether the member has the only copy of the data. None if that is unknown.
         has_database: False if the file is missing or outdated, as after an attempt to rebuild it.
     """
+    rescue = _rescue(data_dir, wal_dir, has_log=has_log)
+    if not has_database:
+        rescue = f"{_PUT_BACK}. Then {rescue}"
+    if is_alone is None:
+        return f"If the cluster has other voting members, {REPLACE}. If this is the only one, {rescue}"
+    return f"No other member can replace this data: {rescue}" if is_alone else f"To replace it, {REPLACE}"
+
+
+def _rescue(data_dir: Path, wal_dir: Path | None, *, has_log: bool) -> str:
     command = f"{_RECOVER} {POSIX_SHELL.quote(str(data_dir))} {in_place_flags(data_dir, wal_dir)}"
     if not has_log:
         command += " --allow-missing-log"
     elif _is_log_apart(data_dir, wal_dir):
         command += f" --from-wal-dir={POSIX_SHELL.quote(str(wal_dir))}"
     place = "" if HAS_UNIX_FEATURES else " in WSL or Docker, with the paths that it has there"
-    rescue = f"keep {_FROM_OWN_DATA} with `{command}`{place}. {ADD_ARCHIVE}. {SEE_RECOVERY}"
-    if not has_database:
-        rescue = f"{_PUT_BACK}. Then {rescue}"
-    if is_alone is None:
-        return f"If the cluster has other voting members, {REPLACE}. If this is the only one, {rescue}"
-    return f"No other member can replace this data: {rescue}" if is_alone else f"To replace it, {REPLACE}"
+    return f"keep {_FROM_OWN_DATA} with `{command}`{place}. {ADD_ARCHIVE}. {SEE_RECOVERY}"
+
+
+def forced_after_removal(data_dir: Path, wal_dir: Path | None) -> str:
+    """Return the error of `--force-new-cluster` on a member whose data records its removal."""
+    return (
+        "this member's data records its removal from the cluster, so --force-new-cluster would leave no "
+        f"member. Nothing was changed. If the cluster still has a quorum, {REPLACE}. Otherwise, "
+        f"{_rescue(data_dir, wal_dir, has_log=True)}"
+    )
 
 
 def missing_log(data_dir: Path, wal_dir: Path) -> str:

@@ -64,7 +64,7 @@ from etcdpy.storage.backend.replacement import finish_replacement
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.foundation.systems.shells import SHELL
-lazy from etcdpy.server.startup.advice import missing_log, way_out
+lazy from etcdpy.server.startup.advice import forced_after_removal, missing_log, way_out
 lazy from etcdpy.server.startup.force_new_cluster import is_removed, new_cluster_entries, other_voters
 
 BOOTSTRAP_TERM = 1
@@ -617,10 +617,7 @@ def _force_new_cluster(
             f"{log.directory} has no entries: there is nothing to make a new cluster from"
         )
     if is_removed(identity.member_id, state.membership, recovered.entries):
-        raise DataDirectoryError(
-            "this member's data has its own removal, so --force-new-cluster would leave no member. Nothing "
-            f"was changed. {way_out(config.data_dir, config.wal_dir, is_alone=True)}"
-        )
+        raise DataDirectoryError(forced_after_removal(config.data_dir, config.wal_dir))
     entries, hard_state = new_cluster_entries(
         identity.member_id,
         [str(url) for url in config.initial_advertise_peer_urls],

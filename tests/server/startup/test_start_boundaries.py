@@ -308,7 +308,7 @@ def test_a_forced_start_refuses_a_member_that_its_data_removes(at_snapshot, plac
         twin.machine.database.buckets[Bucket.MEMBERS_REMOVED] = {b"%x" % twin.machine.id: b"removed"}
     else:
         append_changes(twin, [ConfChange(ConfChangeType.REMOVE_NODE, twin.machine.id)], place == "committed")
-    with pytest.raises(DataDirectoryError, match=r"its own removal.*etcdpyutl recover"):
+    with pytest.raises(DataDirectoryError, match=r"records its removal.*--join.*etcdpyutl recover"):
         open_parts(twin, force_new_cluster=True)
     assert len(other_voters(crashed(twin, KEEPS_ALL))) == 2
 
