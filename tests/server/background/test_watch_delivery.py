@@ -159,7 +159,7 @@ def test_a_steady_load_is_merged_if_clients_could_not_read_it(bench, streams, on
     assert len(sizes) <= 15 if is_merged else set(sizes) == {1}
 
 
-def test_a_writer_that_waits_for_its_events_is_not_paused_again(bench):
+def test_a_pause_that_held_only_one_revision_is_not_renewed(bench):
     watcher = bench.watch(b"a", 1000)
     bench.put(*[b"a"] * 10)
     bench.wait(1.1 * PAUSE_S)

@@ -332,7 +332,9 @@ def test_a_backend_that_is_retired_in_the_last_step_keeps_its_file(
     backend = Backend.open(tmp_path / "db")
     before = backend.path.stat().st_ino
     monkeypatch.setattr(Copy, "_finish", lambda _: backend.retire())
-    backend.defragment(lambda error: None)
+    answers = []
+    backend.defragment(answers.append)
+    assert "closed or replaced" in str(answers[0])
     assert backend.path.stat().st_ino == before
     backend.close()
 
