@@ -6,7 +6,7 @@ request. A member that has already found damage does the same.
 
     stage       it waits for                      only if
     fetch       a thread to load the pages        the database is larger than memory
-    check       the steps that read the records   it reads values or ranges, or damage is known
+    check       the steps that read the records   it reads values, ranges or many keys, or damage is known
     proposal    Raft                              (always)
 """
 
