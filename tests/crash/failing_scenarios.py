@@ -35,6 +35,7 @@ from etcdpy.testing.ports import keep_reserved
 from tests.crash.lives import Life, set_small_limits
 from tests.operations.backup.archives import History, back_to, read_moment
 from tests.support import inprocess
+from tests.support.live_copy import copy_live
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -151,7 +152,7 @@ class Scenario:
         await server.stop()
         server = await embed.start(replace(config, backend_batch_interval_s=3600), Logger.silent())
         await put_all(server, names[-1:])
-        killed = shutil.copytree(config.data_dir, self.work / "killed")
+        killed = copy_live(config.data_dir, self.work / "killed")
         await server.stop()
         shutil.rmtree(config.data_dir)
         killed.rename(config.data_dir)

@@ -1,7 +1,6 @@
 """A quiet member flushes rarely, and nothing that clients see depends on it."""
 
 import asyncio
-import shutil
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -14,6 +13,7 @@ from etcdpy.config.settings import Config
 from etcdpy.server.startup import databases
 from etcdpy.storage.backend import Bucket
 from tests.support.inprocess import run
+from tests.support.live_copy import copy_live
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]
@@ -47,7 +47,7 @@ def test_a_copy_of_the_data_directory_has_the_writes_that_its_database_lacks(tmp
             await asyncio.sleep(0.3)
             assert backend.entries(Bucket.KEY) == 0
             assert (await client.status()).db_size >= size + 100_000
-            shutil.copytree(tmp_path / "live", tmp_path / "copy")
+            copy_live(tmp_path / "live", tmp_path / "copy")
         async with running(tmp_path / "copy") as (_, client):
             assert (await client.get("key")).value == bytes(100_000)
 
