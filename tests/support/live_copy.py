@@ -1,7 +1,6 @@
 """Copies the directory of a running member, as a kill would leave it."""
 
 import shutil
-from contextlib import suppress
 lazy from pathlib import Path
 
 from tests.support.waiting import eventually
@@ -12,11 +11,9 @@ def copy_live(source: Path, target: Path) -> Path:
 
     def is_copied() -> bool:
         shutil.rmtree(target, ignore_errors=True)
-        with suppress(FileNotFoundError, shutil.Error):
-            before = _versions(source)
-            shutil.copytree(source, target)
-            return _versions(source) == before
-        return False
+        before = _versions(source)
+        shutil.copytree(source, target)
+        return _versions(source) == before
 
     eventually(is_copied)
     return target
