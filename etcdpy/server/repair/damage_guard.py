@@ -238,7 +238,7 @@ class DamageGuard(Guard):
         return bad_keys
 
     def _check_entries(self, store: Store, read: list[KeyRange], written: list[KeyRange]) -> Iterator[int]:
-        """Look for a bad key in steps. Raises DataLoss."""
+        """Check the index entries of single keys in steps. Raise DataLoss at the first damaged one."""
         for one_read, one_written in zip_longest(read, written, fillvalue=(b"", b"")):
             if bad_keys := self._find_bad_keys(store, [one_read], [one_written]):
                 raise _damaged_entry(bad_keys[0])

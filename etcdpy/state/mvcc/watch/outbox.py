@@ -211,7 +211,7 @@ class Outbox:
                 self._paused[group] = _Pause(revisions)
 
     def _start_timer(self) -> bool:
-        """Have `end_pause` called, unless it is due already. Return False if nobody would call it."""
+        """Start the timer for `end_pause`, unless it is running. Return False if the hub has no timer."""
         if self.on_pause is not None and not self._paused and not self._recent:
             self.on_pause()
         return self.on_pause is not None
