@@ -270,6 +270,7 @@ class Server:
             is_newly_forced=self.is_newly_forced,
         )
         self._runtime.raft_loop.on_turn_end = self._listeners.port.flush_queue.flush
+        self._listeners.port.recent_pause_s = self._runtime.raft_loop.pauses.recent_s
         self._runtime.ticker.riders += [self._listeners.periodic, self.peers.transport.periodic]
         await self._listeners.bind()
         await self.peers.bind(self.config.listen_peer_urls)

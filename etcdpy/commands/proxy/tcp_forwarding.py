@@ -18,9 +18,11 @@ from time import monotonic
 from typing import Final
 lazy import random
 
+from etcdpy.commands.proxy.pauses import watch_pauses
 from etcdpy.config.logs.logger import Logger, error_text
+from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.net.dialing import dial
-from etcdpy.net.hang_ups import CHECK_INTERVAL_S, has_given_up
+from etcdpy.net.hang_ups import CHECK_INTERVAL_S, ReadDelay, has_given_up
 from etcdpy.net.http1.listening import bind, enable_keepalive, start_listeners
 from etcdpy.net.tasks import Tasks
 
@@ -66,7 +68,9 @@ class Forwarder:
 
     async def listen(self, host: str, port: int) -> asyncio.Server:
         """Accept clients at an address. Raises OSError."""
-        listener = await bind(partial(_ClientConnection, self._accept), host, port, backlog=BACKLOG)
+        recent_pause_s = watch_pauses(PeriodicActions(asyncio.get_running_loop()))
+        factory = partial(_ClientConnection, self._accept, recent_pause_s)
+        listener = await bind(factory, host, port, backlog=BACKLOG)
         await start_listeners([listener])
         return listener
 
@@ -191,23 +195,29 @@ class _Connection(asyncio.Protocol):
 class _ClientConnection(_Connection):
     """The connection to a client. It buffers data that arrives before a target is connected."""
 
-    __slots__ = ("_accept", "_check_at", "_early")
+    __slots__ = ("_accept", "_check_at", "_early", "_read_delay", "_sent_after")
 
-    def __init__(self, accept: Callable[[_ClientConnection], None]) -> None:
+    def __init__(
+        self, accept: Callable[[_ClientConnection], None], recent_pause_s: Callable[[], float]
+    ) -> None:
         self.other = None
         self._accept = accept
         self._check_at = 0.0
+        self._read_delay = ReadDelay(recent_pause_s)
+        self._sent_after = monotonic()
         self._early: list[bytes] = []
         self._forward = self._keep
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
+        self._read_delay.accept(transport, monotonic())
         self._accept(self)
 
     def data_received(self, data: bytes) -> None:
         now = monotonic()
         if now >= self._check_at:
             self._check_at = now + CHECK_INTERVAL_S
+            self._sent_after = now - self._read_delay.take_s(now)
             if self.close_if_abandoned():
                 return
         self._forward(data)
@@ -218,7 +228,8 @@ class _ClientConnection(_Connection):
         The member would get the data and its end together, and take them for a new, half-closed request.
         """
         # After the target's end, the kernel cannot tell whether the client has closed both directions.
-        if (self.other is None or not self.other.has_ended) and has_given_up(self.transport):
+        can_tell = self.other is None or not self.other.has_ended
+        if can_tell and has_given_up(self.transport, monotonic() - self._sent_after):
             self.transport.abort()
         return self.transport.is_closing()
 

@@ -7,6 +7,7 @@ lazy import asyncio
 
 from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpRequestParser
 
+from etcdpy.net.hang_ups import ReadDelay
 from etcdpy.net.http1.flow_control import FlowControl, WriteProgress
 from etcdpy.net.http1.http1_request import PHRASES, Http1Request
 from etcdpy.net.http1.messages import Body, BodyError, BodyTooSlow
@@ -61,6 +62,9 @@ class ServerConnection(FlowControl):
         # Event loop times at which the last request ended, an incomplete head began, and closing began.
         self._idle_since = now
         self._received_at = now
+        self.read_delay = ReadDelay()
+        self._sent_after = now
+        """The earliest time at which the data of the last read can have arrived."""
         self._head_since: float | None = None
         self._closed_at: float | None = None
         self._progress = WriteProgress(now)
@@ -80,6 +84,7 @@ class ServerConnection(FlowControl):
     def data_received(self, data: bytes) -> None:
         """Called by the event loop with received bytes."""
         self._received_at = self._server.loop.time()
+        self._sent_after = self._received_at - self.read_delay.take_s(self._received_at)
         if self._closed_at is not None:
             return
         if self._raw_body is not None:
@@ -236,7 +241,7 @@ class ServerConnection(FlowControl):
             version == "1.0" and "transfer-encoding" in headers
         )
         keep_alive = parser.should_keep_alive() and not is_ambiguous
-        request = Http1Request(self, method, target, headers, keep_alive=keep_alive)
+        request = Http1Request(self, method, target, headers, self._sent_after, keep_alive=keep_alive)
         request.is_http10 = version == "1.0"
         if parser.should_upgrade() and headers.get("upgrade", "").lower() == "websocket":
             request.is_upgrade = True
@@ -456,6 +461,9 @@ class ServerConnection(FlowControl):
         self.abort()
 
     # Timeouts.
+
+    def seconds_since(self, moment: float) -> float:
+        return self._server.loop.time() - moment
 
     @property
     def idle_since(self) -> float | None:

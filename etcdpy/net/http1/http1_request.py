@@ -7,7 +7,7 @@ from functools import lru_cache
 from http import HTTPStatus
 from typing import Final
 
-from etcdpy.net.hang_ups import has_given_up, reception
+from etcdpy.net.hang_ups import has_given_up, reception, waited_s
 from etcdpy.net.http1.messages import Body, Request, head_bytes
 lazy from etcdpy.net.http1.connection import ServerConnection
 
@@ -21,6 +21,7 @@ class Http1Request(Request):
 
     __slots__ = (
         "_connection",
+        "_sent_after",
         "body_bytes_left",
         "discarded_bytes",
         "has_response",
@@ -37,6 +38,7 @@ class Http1Request(Request):
         method: str,
         target: str,
         headers: dict[str, str],
+        sent_after: float,
         *,
         keep_alive: bool,
     ) -> None:
@@ -44,6 +46,7 @@ class Http1Request(Request):
         body = Body(None if length is None else int(length), connection.receive_body)
         super().__init__(method, target, headers, body, connection.transport)
         self._connection = connection
+        self._sent_after = sent_after
         self.head_bytes = _REQUEST_BYTES + head_bytes(target, headers.items())
         """The approximate memory of this request without its body."""
         self.body_bytes_left = body.length or 0
@@ -61,13 +64,18 @@ class Http1Request(Request):
         """Whether the client is waiting for "100 Continue" before it sends the body."""
 
     @property
+    def waited_s(self) -> float:
+        return waited_s(reception(self.transport), self._connection.seconds_since(self._sent_after))
+
+    @property
     def is_abandoned(self) -> bool:
         """Whether the client no longer waits for the response. The event loop may not have noticed yet."""
         connection = self._connection
         transport = connection.transport
         if self.is_upgrade or self.is_secure:  # these have no half-close
             return transport.is_closing() or reception(transport).has_ended
-        if has_given_up(transport, self.head_bytes + self.body.kept_bytes):
+        age_s_max = connection.seconds_since(self._sent_after)
+        if has_given_up(transport, age_s_max, self.head_bytes + self.body.kept_bytes):
             connection.has_given_up = True
         return connection.has_given_up
 

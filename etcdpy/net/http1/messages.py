@@ -258,6 +258,11 @@ class Request(ABC):
         return False
 
     @property
+    def waited_s(self) -> float:
+        """How long ago, at least, the client sent this request."""
+        return 0.0
+
+    @property
     def is_abandoned(self) -> bool:
         """Whether the client no longer waits for the response."""
         return self.transport is not None and self.transport.is_closing()

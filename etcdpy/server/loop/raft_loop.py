@@ -102,7 +102,7 @@ class RaftLoop:
         self._leader_monitor = LeaderMonitor(node, connections, clock, tick_s)
         self._lost = LostProposals(member, connections)
         self._forwarded = ForwardedProposals(node, clock, member.config.election_timeout_ms / 1000)
-        self._pauses = Pauses(clock, tick_s, member.config.election_timeout_ms / 1000)
+        self.pauses = Pauses(clock, tick_s, member.config.election_timeout_ms / 1000)
         self.committed = CommittedEntries(member, background, peers.update_peers, self.report_applied)
         self._flush = _FlushMonitor(member, self.committed, background.repair.stalls, tick_s)
         self._leader = 0
@@ -172,8 +172,8 @@ class RaftLoop:
         """
         member = self._member
         if member.is_leader:
-            return self._pauses.recent_s() > member.request_timeout_s
-        return member.skipped_ticks > self._election_ticks or self._pauses.has_just_missed_election()
+            return self.pauses.recent_s() > member.request_timeout_s
+        return member.skipped_ticks > self._election_ticks or self.pauses.has_just_missed_election()
 
     def _is_follower_full(self) -> bool:
         """Return whether too many entries wait to be flushed or applied."""
@@ -202,7 +202,7 @@ class RaftLoop:
         else:
             self._leader_monitor.report()
         self._ticked_at = now
-        self._pauses.tick(now)
+        self.pauses.tick(now)
         if self._saving is not None and now - self._saving_since > self._tick_s:
             self._skip_tick(now)
         else:
@@ -317,7 +317,7 @@ class RaftLoop:
         leader = member.node.leader
         if leader != member.member_id and (not leader or self._connections.is_lost(leader)):
             return False
-        pauses = self._pauses
+        pauses = self.pauses
         if pauses.calm_from <= member.clock() <= pauses.calm_until:
             return True
         return not pauses.awaits_input(member.inbox.pending.of_clients(datas))

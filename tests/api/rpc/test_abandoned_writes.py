@@ -115,7 +115,6 @@ def accepts(port):
     return False
 
 
-@pytest.mark.release
 def test_before_the_first_quorum(tmp_path, candidate):
     with closing_cluster(MixedCluster(tmp_path, [candidate] * 2, ["--enable-v2"])) as cluster:
         first, second = cluster.members
@@ -151,7 +150,6 @@ def closing_cluster(cluster):
         cluster.stop()
 
 
-@pytest.mark.release
 def test_while_the_member_is_paused(tmp_path, socket_dir, candidate):
     authority = Authority(tmp_path)
     server = Server(candidate, tmp_path / "member")
@@ -184,7 +182,6 @@ def test_while_the_member_is_paused(tmp_path, socket_dir, candidate):
         assert keys_at(server.endpoint) == {b"patient"}
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("kind", [Gateway, GrpcProxy])
 def test_while_a_proxy_is_paused(tmp_path, candidate, kind):
     with (
@@ -192,7 +189,10 @@ def test_while_a_proxy_is_paused(tmp_path, candidate, kind):
         kind(candidate, tmp_path / "proxy", [server.endpoint]) as proxy,
         Clients(proxy.client_port) as clients,
     ):
+        kept = clients.waiting(post(b"last"))
+        assert status_of(kept) == 200
         with paused(proxy):
+            clients.impatient(post(b"kept alive"), kept)
             clients.impatient(post(b"gateway"))
             clients.impatient(grpc_put(b"grpc"))
             clients.waiting(grpc_put(b"patient"))

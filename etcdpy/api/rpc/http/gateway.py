@@ -34,7 +34,7 @@ from etcdpy.api.rpc.http.gateway_json import (
 from etcdpy.api.rpc.http.gateway_range import RangeJson
 from etcdpy.api.rpc.http.gateway_routes import ROUTES
 from etcdpy.api.rpc.http.multiplexed import client_of
-from etcdpy.net.hang_ups import HALF_CLOSED_S, reception, waited_s
+from etcdpy.net.hang_ups import HALF_CLOSED_S
 from etcdpy.net.http1.http1_request import Http1Request
 from etcdpy.net.http1.messages import BodyTooLarge, Request, Response
 from etcdpy.net.http1.responses import JSON
@@ -144,7 +144,7 @@ class Gateway:
                 except RpcError as error:
                     return rpc_error_response(error)
             if timeout_s is not None:
-                call.deadline = loop.time() + timeout_s - waited_s(reception(request.transport))
+                call.deadline = loop.time() + timeout_s - request.waited_s
             call.start_deadline()
             # A half-close may be a disconnect, so a watch or a lock must not wait forever after it.
             request.on_half_close = lambda: loop.call_later(HALF_CLOSED_S, call.cancel)

@@ -22,7 +22,7 @@ from etcdpy.api.rpc.port.http2_calls import GrpcConnection
 from etcdpy.api.rpc.port.overload_report import Delay, Reason
 from etcdpy.api.rpc.port.redirection import PREFACE_DELAY_S
 from etcdpy.foundation.addresses import join_host_port
-from etcdpy.net.hang_ups import CHECK_INTERVAL_S, reception, waited_s
+from etcdpy.net.hang_ups import CHECK_INTERVAL_S, ReadDelay, reception, waited_s
 from etcdpy.net.http2 import PREFACE, Engine, ErrorCode
 from etcdpy.server.base.errors import Stopped
 
@@ -97,12 +97,14 @@ class Connection(asyncio.Protocol):
         "_protocols",
         "_socket_bytes",
         "_streams_peak",
+        "_suspended_at",
         "_unread_stream_bytes",
         "counted_bytes",
         "delayed_at",
         "grpc",
         "is_flush_scheduled",
         "is_in_backlog",
+        "read_delay",
         "transport",
     )
 
@@ -123,6 +125,9 @@ class Connection(asyncio.Protocol):
         self._opened_at = port.loop.time()
         self._check_at = -inf
         """From when on received data may have waited in the kernel."""
+        self.read_delay = ReadDelay(port.recent_pause_s)
+        self._suspended_at = 0.0
+        """When `_is_over_budget` was set."""
         self._first_bytes = b""
         self._is_delayed = False
         """Whether the connection is known to be HTTP/2, but the server's preface is being held back."""
@@ -157,6 +162,7 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register with the port, which limits the number of connections."""
         if self._port.add(self, transport):
+            self.read_delay.accept(transport, self._loop.time())
             self.start(transport)
         else:
             transport.abort()  # type: ignore[attr-defined]  # uvloop's transports derive from nothing
@@ -178,7 +184,7 @@ class Connection(asyncio.Protocol):
         now = self._loop.time()
         grpc = self.grpc
         if now >= self._check_at and grpc is not None:
-            self._check_reception(grpc, now)
+            self._check_reception(grpc, now, is_new=bool(data))
         self._is_in_engine = True
         engine.receive_data(data, now, TURN_FRAMES_MAX, TURN_RESPONSE_BYTES_MAX)
         self._is_in_engine = False
@@ -203,11 +209,14 @@ class Connection(asyncio.Protocol):
         if has_grown or len(port.uncounted) > port.uncounted_max:
             port.count_memory()
 
-    def _check_reception(self, grpc: GrpcConnection, now: float) -> None:
+    def _check_reception(self, grpc: GrpcConnection, now: float, *, is_new: bool) -> None:
         """Find out whether the data is old, and whether the client has disconnected since it sent it."""
         received = reception(self.transport)
         grpc.has_hung_up = grpc.has_hung_up or received.has_ended
-        grpc.waited_s = waited_s(received)
+        if is_new:
+            grpc.waited_s = waited_s(received, self.read_delay.take_s(now))
+        else:  # the engine continues with the data of an earlier read
+            grpc.waited_s = max(grpc.waited_s, waited_s(received, now - self._suspended_at))
         # The next data must not be taken to be as old as this.
         self._check_at = now if grpc.waited_s else now + CHECK_INTERVAL_S
 
@@ -215,6 +224,7 @@ class Connection(asyncio.Protocol):
         """Pause reading until the next event loop iteration, so that other connections are served."""
         if not self._is_over_budget:
             self._is_over_budget = True
+            self._suspended_at = self._loop.time()
             self.transport.pause_reading()
         if not self._is_continuing:
             self._is_continuing = True
@@ -281,6 +291,8 @@ class Connection(asyncio.Protocol):
             self._is_continuing = False
             self._is_over_budget = False
             self._paused_at = inf
+            now = self._loop.time()
+            self.read_delay.resume(now - self._suspended_at, now)
             self.transport.resume_reading()
 
     def _excuse_pauses(self, now: float) -> None:
@@ -317,6 +329,7 @@ class Connection(asyncio.Protocol):
                 self.transport.abort()
                 return
             successor = self._port.http1(self._port.remove)
+            successor.read_delay = self.read_delay
             self._port.replace(self, successor)
             self._port.memory.remove(self)
             self.transport.set_protocol(successor)
@@ -341,6 +354,7 @@ class Connection(asyncio.Protocol):
     def _end_delay(self) -> None:
         self._is_delayed = False
         if not self.transport.is_closing():
+            self.read_delay.resume(PREFACE_DELAY_S, self._loop.time())
             self.transport.resume_reading()
             self._start_http2()
 

@@ -113,6 +113,10 @@ class Http2Request(MultiplexedRequest):
         return self._connection.has_unread_input
 
     @property
+    def waited_s(self) -> float:
+        return self._connection.waited_s
+
+    @property
     def is_abandoned(self) -> bool:
         """Whether the stream or its connection has ended."""
         return self._has_ended or self._connection.has_hung_up

@@ -21,7 +21,7 @@ from etcdpy.net.http1.connection import ServerConnection
 from etcdpy.server.base.scheduler import Work
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from etcdpy.api.rpc.grpc.backpressure import Client
     from etcdpy.api.rpc.grpc.call import Call
@@ -112,6 +112,7 @@ class Port:
         report: reports slowed and disconnected clients to the operator.
         floods: the scheduler's queue of connections that are read slowly (`rpc.port.floods`).
         paused_s: the total time for which the event loop did not run. It counts towards no timeout.
+        recent_pause_s: returns the length of a pause that has just ended. Our ticks are too rare to tell.
     """
 
     def __init__(
@@ -147,6 +148,7 @@ class Port:
         self.refused = 0
         self.floods = Work("floods")
         self.paused_s = 0.0
+        self.recent_pause_s: Callable[[], float] = float
         self._created_at = loop.time()
         self._tick_due_at = inf
         self._narrowed_at = -inf

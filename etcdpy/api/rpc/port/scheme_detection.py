@@ -8,7 +8,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from etcdpy.api.rpc.port.connection import CONNECTION_BYTES
+from etcdpy.api.rpc.port.connection import CONNECTION_BYTES, Connection
+from etcdpy.net.hang_ups import ReadDelay
 lazy from etcdpy.api.rpc.port.port import Port
 
 # The first byte of a TLS handshake record. No HTTP request begins with this control character.
@@ -29,6 +30,7 @@ class UndecidedConnection(asyncio.Protocol):
         self._plain = plain
         self._secure = secure
         self._transport: Any = None
+        self._read_delay = ReadDelay(port.recent_pause_s)
         self.idle_since = port.loop.time()
         self._deadline = self.idle_since - port.paused_s + port.http2_limits.preface_seconds
 
@@ -37,6 +39,7 @@ class UndecidedConnection(asyncio.Protocol):
         self._transport = transport
         if self._port.add(self, transport):
             self._port.memory.add(self, CONNECTION_BYTES)
+            self._read_delay.accept(transport, self.idle_since)
         else:
             self._transport.abort()
 
@@ -48,6 +51,8 @@ class UndecidedConnection(asyncio.Protocol):
         successor = (self._secure if data[0] == TLS_HANDSHAKE else self._plain)()
         transport.set_protocol(successor)
         successor.connection_made(transport)
+        if isinstance(successor, Connection):
+            successor.read_delay = self._read_delay  # it has taken the idle time for a wait in the backlog
         if not transport.is_closing():
             successor.data_received(data)
 

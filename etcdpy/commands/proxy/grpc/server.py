@@ -28,6 +28,7 @@ from etcdpy.commands.proxy.grpc.probes import (
     read_problem,
 )
 from etcdpy.commands.proxy.grpc.watches import JoinedWatches
+from etcdpy.commands.proxy.pauses import watch_pauses
 from etcdpy.foundation.metrics.process import process_families
 from etcdpy.net.tasks import cancel_all
 from etcdpy.server.base.damage import Damage
@@ -194,6 +195,7 @@ class Proxy:
 
     async def start(self) -> None:
         """Bind the listeners and start serving clients. Raises OSError."""
+        self._listeners.port.recent_pause_s = watch_pauses(self._listeners.periodic)
         await self._listeners.bind()
         await self._listeners.start()
         registration = self._settings.registration
