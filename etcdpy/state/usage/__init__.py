@@ -10,6 +10,6 @@ An etcdpy member builds the report from its store. For etcd, `etcdpyctl usage` b
 
 from typing import Final
 
-# The size of the report of `etcdpyctl usage`. The advice names the largest prefix among its rows.
+# The size of the report of `etcdpyctl usage`. The advice names a prefix among its rows.
 DEPTH_DEFAULT: Final = 2
 PREFIXES_DEFAULT: Final = 20

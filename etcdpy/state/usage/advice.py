@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from etcdpy.foundation.deployment import find_deployment
+from etcdpy.proto.sizes import human_bytes
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.proto.usage_pb2 import DatabaseUsage, PrefixUsage, UsageReport
 
@@ -182,18 +183,24 @@ def _more_space(report: UsageReport, quota: int) -> Step:
         f"{reason}, {change} "
         "Or delete keys that are not needed (del --prefix PREFIX), then compact and defragment."
     )
-    if largest := _largest_prefix(report):
+    if largest := _dominant_prefix(report):
         # In advice, backticks enclose code, and the console does not show them.
-        text += " The largest prefix is " + key_label(largest.prefix).replace("`", r"\x60")
+        label = key_label(largest.prefix).replace("`", r"\x60")
+        percent = 100 * largest.live_bytes // report.prefixes[0].live_bytes
+        size = human_bytes(largest.live_bytes)
+        text += f" The largest prefix is {label} ({size}, {percent} % of the current values)."
     return Step("raise-quota", text)
 
 
-def _largest_prefix(report: UsageReport) -> PrefixUsage | None:
-    """Return the leaf prefix with the most live bytes in the report."""
-    rows = list(report.prefixes[1:])
-    following = [row.depth for row in rows[1:]] + [0]
-    leaves = [row for row, depth in zip(rows, following, strict=False) if depth <= row.depth]
-    return max(leaves, key=lambda row: row.live_bytes, default=None)
+def _dominant_prefix(report: UsageReport) -> PrefixUsage | None:
+    """Return the longest prefix that holds more than half of the current values, if there is one.
+
+    The operator may delete what we name. Any smaller prefix could be the wrong one, because the bulk of the
+    data may lie in many small prefixes, or in none.
+    """
+    total, *rows = report.prefixes
+    dominant = [row for row in rows if 2 * row.live_bytes > total.live_bytes]
+    return max(dominant, key=lambda row: row.depth, default=None)
 
 
 def _disarming(database: DatabaseUsage, member_ids: list[int]) -> Iterator[Step]:

@@ -39,7 +39,7 @@ def test_usage_names_the_same_prefix_to_delete(console, etcd, etcd_client, name,
             etcd_client.put(f"/registry/{name}/{number}", bytes(100_000))
     report = json.loads(run_line(f"etcdpyctl --endpoints={etcd.url} usage -w json"))
     (text,) = (step["text"] for step in report["advice"] if step["action"] == "raise-quota")
-    assert text.endswith(f" /registry/{label}/")
+    assert f" /registry/{label}/ (" in text
     console.get_by_role("link", name="Usage").click()
     assert console.get_by_role("listitem").filter(has_text="The largest prefix").inner_text() == text
     expect(console.get_by_role("region", name="Prefixes").get_by_role("link")).to_have_text(["/registry/"])

@@ -1,9 +1,14 @@
 """The advice names the steps that help in each state, and no others."""
 
+import random
+import re
+
 import pytest
 
-from etcdpy.proto.usage_pb2 import DatabaseUsage, KeyUsage, PrefixUsage, UsageAlarm, UsageReport
+from etcdpy.proto.usage_pb2 import DatabaseUsage, KeyUsage, PrefixUsage, UsageAlarm, UsageReport, UsageRequest
+from etcdpy.state.usage import DEPTH_DEFAULT, PREFIXES_DEFAULT
 from etcdpy.state.usage.advice import advise, limitations
+from etcdpy.state.usage.sums import UsageSums
 
 MB = 1_000_000
 OWN = UsageAlarm(member_id=1, name="NOSPACE")
@@ -80,3 +85,58 @@ def test_a_complete_report_has_no_notes():
     assert (
         len(limitations(report(1, prefix=b"a", has_history=False, quota_bytes=None, is_compacting=True))) == 4
     )
+
+
+def advice_to_delete(sizes, depth=DEPTH_DEFAULT):
+    """Return the advice for a full database, whose keys have these sizes."""
+    sums = UsageSums(UsageRequest(separator=b"/", depth=depth, prefixes_max=PREFIXES_DEFAULT))
+    for key in sorted(sizes):
+        sums.add(key.encode(), sizes[key], 0, 1, 1)
+    found = sums.finish()
+    found.has_history = True
+    found.database.CopyFrom(report(99).database)
+    return advise(found)[0].text
+
+
+def named_prefix(sizes, depth=DEPTH_DEFAULT):
+    named = re.search(r"The largest prefix is (\S+)", advice_to_delete(sizes, depth))
+    return named and named[1]
+
+
+def spread(pattern, count, size):
+    return {pattern.format(number): size // count for number in range(count)}
+
+
+@pytest.mark.parametrize(
+    ("pattern", "named"),
+    [
+        ("/logs/host-{}/line", "/logs/"),
+        ("/logs/host/{}", "/logs/host/"),
+        ("/app/blob-{}", "/app/"),
+        ("session:{}", None),
+        ("/tenant-{}/key", None),
+    ],
+)
+def test_a_small_prefix_is_not_named_for_deletion(pattern, named):
+    assert named_prefix({"/app/config/key": 5 * MB, **spread(pattern, 100, 95 * MB)}) == named
+
+
+def test_the_named_prefix_has_its_size():
+    text = advice_to_delete({"/app/key": 5 * MB, "/logs/key": 95 * MB})
+    assert text.endswith("The largest prefix is /logs/ (95 MB, 95 % of the current values).")
+
+
+def test_the_named_prefix_holds_most_of_the_data():
+    named_count = 0
+    for seed in range(300):
+        rng = random.Random(seed)
+        sizes = {}
+        for _ in range(rng.randint(1, 6)):
+            parts = rng.choices(["a", "b", "c:{0}", "{0}"], k=rng.randint(1, 4))
+            pattern = rng.choice(["", "/"]) + "/".join(parts)
+            sizes |= spread(pattern, rng.choice([1, 3, 50]), rng.randint(1, 30) ** 2 * MB)
+        if named := named_prefix(sizes, depth=rng.randint(1, 4)):
+            named_count += 1
+            held = sum(size for key, size in sizes.items() if key.startswith(named))
+            assert 2 * held > sum(sizes.values()), (seed, named)
+    assert 50 < named_count < 250
