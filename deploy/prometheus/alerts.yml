@@ -214,7 +214,7 @@ groups:
       runbook_url: docs/operate/alerts.md#etcdmembersdiffer
       description: >-
         The data of {{ $labels.instance }} differs from that of {{ $value }} of its peers.
-        Both sides serve no keys unless a majority decides. `etcdpyctl doctor` names them.
+        If keys differ, both sides refuse clients until a majority decides. `etcdpyctl doctor` names them.
 
   - alert: EtcdSplitBrain
     expr: etcdpy_split_brain > 0

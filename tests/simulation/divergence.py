@@ -99,6 +99,7 @@ class DivergenceOperator(Operator):
         self._revisions = dict.fromkeys(KEYS, 0)
         self._old_entries: dict[bytes, bytes] = {}
         self._victim: Machine | None = None
+        self._kind = ""
         self._repairs = 0
         self._served_since = 0.0
         self._seen: set[str] = set()
@@ -168,6 +169,7 @@ class DivergenceOperator(Operator):
         if self._writes_left > 0 or not self._inject(process, kind, entries):
             return
         self._victim = machine
+        self._kind = kind
         machine.database.is_faulty = True
         machine.database.was_damaged = True
         self._world.ever_damaged.add(machine.id)
@@ -309,7 +311,11 @@ class DivergenceOperator(Operator):
         connected = {voter for voter in voters if faulty.peers.transport.active_since(voter) is not None}
         is_alone = connected == {other.id for other in right} and connected == set(damage.opponents)
         has_bad_records = any(other.database.originals for other in right)
-        if is_alone and not has_bad_records and not faulty.api.guard.refusal:
+        # Both sides of a tie about accounts or leases serve. Two members that are right outvote the third.
+        may_serve = self._kind in CHANGES and len(right) < 2
+        if may_serve and damage.is_undecided:
+            raise Violation(f"{faulty.machine.name} refuses its clients, although its keys are right")
+        if is_alone and not has_bad_records and not may_serve and not faulty.api.guard.refusal:
             self._served_since = self._served_since or self._world.clock.now
             if self._world.clock.now > self._served_since + REFUSAL_S_MAX:
                 raise Violation(f"{faulty.machine.name} serves, although all its peers contradict it")

@@ -165,6 +165,7 @@ def _integrity(value: Callable[[str], float], series: defaultdict[str, Series]) 
             int(labels.get("peer", ""), 16) for labels, differs in disagreements if differs
         ),
         is_outvoted=value("etcdpy_db_outvoted") > 0,
+        tie=next((labels.get("subject", "") for labels, _ in series["etcdpy_db_tie"]), ""),
         is_flush_stalled=value("etcdpy_db_flush_stalled") > 0,
         obstacle=reason,
         obstacle_code=obstacle.get("code", ""),

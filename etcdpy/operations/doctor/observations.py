@@ -84,6 +84,7 @@ class Integrity:
     Attributes:
         differing_peers: the members whose data is known to differ from this member's.
         is_outvoted: a majority of the voters agree with each other and contradict this member.
+        tie: the subject of a difference that no majority decides, or "".
         is_flush_stalled: a flush hangs and holds back writes.
         obstacle: why the damage is not being repaired, and what the operator can do.
         obstacle_code: the code of that text (see `server.repair.obstacles`).
@@ -96,6 +97,7 @@ class Integrity:
     is_last_copy: bool = False
     differing_peers: frozenset[int] = frozenset()
     is_outvoted: bool = False
+    tie: str = ""
     is_flush_stalled: bool = False
     obstacle: str = ""
     obstacle_code: str = ""

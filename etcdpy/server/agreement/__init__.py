@@ -3,7 +3,8 @@
 A member cannot see all of its own faults: after a stale page, bad memory or a bug it writes wrong records
 with right checksums. Only a comparison with its peers finds those. A member that a majority contradicts is
 *outvoted*, and *steps aside*: it refuses its clients, so that they use another member. If no majority can
-form, the difference is *undecided*, and both sides step aside. No comparison goes into the Raft log.
+form, that is a *tie*. Only in a tie about keys are both sides *undecided*, and step aside. In any other, they
+keep serving, and still compare their keys. No comparison goes into the Raft log.
 
     trail          the revision and digests after each applied entry; compared every second or two
     sum_scans      a digest of all stored checksums, for what was applied before a start or a snapshot
@@ -24,6 +25,11 @@ The invariants are:
 - A member whose data is in dispute is never copied, because the copy would be a second vote for it.
 - A member that differs is replaced only if damage of its own explains the difference. Its file is kept.
 """
+
+# The subjects in which two members can differ.
+KEYS = "keys"
+ACCOUNTS = "users and roles"
+LEASES = "leases"
 
 MANUAL = "see docs/operate/corruption.md in etcdpy's source, or run `etcdpyctl doctor`"
 DECIDE = f"start the members that are down, or choose the right data, {MANUAL}"

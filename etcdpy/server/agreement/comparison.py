@@ -18,7 +18,8 @@ from functools import partial
 from typing import Final
 lazy from pathlib import Path
 
-from etcdpy.server.agreement.disagreement import KEYS, Difference, Disagreement
+from etcdpy.server.agreement import ACCOUNTS, KEYS, LEASES
+from etcdpy.server.agreement.disagreement import Difference, Disagreement
 from etcdpy.server.agreement.hashes import ComputeHash, HashRound
 from etcdpy.server.agreement.peer import Gathering, Peer
 from etcdpy.server.agreement.standing import Standing
@@ -246,7 +247,7 @@ class Comparison:
         if answer.epoch != peer.epoch:
             peer.epoch = answer.epoch
             peer.mark = None
-            peer.is_level = False
+            peer.subject = KEYS
             peer.proven_at = -math.inf
             peer.hurry_whole()
         if answer.report is not None:
@@ -259,10 +260,11 @@ class Comparison:
         has_equal_records = peer.mark is None or offset == peer.offset
         peer.mark = ours
         peer.offset = offset
-        subject = _differing_subject(ours, theirs)
-        peer.is_level = not subject
-        if subject or not has_equal_records:
-            difference = Difference(ours.applied, ours.revision, subject=subject or KEYS)
+        peer.subject = _differing_subject(ours, theirs)
+        if subject := peer.subject if has_equal_records else KEYS:
+            difference = Difference(
+                ours.applied, ours.revision, subject=subject, has_equal_keys=subject != KEYS
+            )
             self._differs(peer, difference, is_in_marks=True)
         elif peer.is_proven:
             self.standing.equals(peer.id, ours.applied)
@@ -270,7 +272,9 @@ class Comparison:
     def _differs(self, peer: Peer, difference: Difference, *, is_in_marks: bool = False) -> None:
         peer.proven_at = -math.inf
         peer.needs_whole = False
-        is_new = not self.standing.knows_difference(peer.id)
+        if not difference.has_equal_keys:
+            peer.keys_differed_at = max(difference.applied, peer.keys_differed_at)
+        is_new = self.standing.is_new(peer.id, difference)
         if is_new:
             self._poll_at = 0.0  # tell the peer, and ask the others
             self._await_votes(self._peers.values())
@@ -286,9 +290,11 @@ class Comparison:
     def _equals(self, peer: Peer, index: int, revision: int, epoch: int) -> None:
         """Record equal records. Marks go on from there only if they have been compared since before."""
         if not peer.is_foreign:  # equal keys say nothing about accounts and leases, which only marks cover
-            if not peer.is_level:
-                return
             index = min(index, peer.compared_index)
+            if peer.subject:
+                if peer.subject != KEYS and index >= peer.keys_differed_at:
+                    self.standing.differs_only_in(peer.id, peer.subject, index)
+                return
         if self.standing.equals(peer.id, index):
             peer.needs_whole = False
             peer.stored_revision = revision
@@ -310,7 +316,7 @@ class Comparison:
         def compare_sums() -> None:
             answered = [peer for peer in peers if peer.answer is not None]
             undecided.extend(answered)
-            level = [peer for peer in answered if peer.mark is not None and peer.is_level and peer.has_sums]
+            level = [peer for peer in answered if peer.subject != KEYS and peer.has_sums]
             self._gather(level, partial(self._compare_all_sums, undecided, suspect), compare_hashes)
 
         def compare_hashes() -> None:
@@ -431,16 +437,16 @@ def _differing_subject(ours: Mark, theirs: Mark) -> str:
     if ours.revision != theirs.revision:
         return KEYS
     if theirs.accounts not in (None, ours.accounts):
-        return "users and roles"
-    return "" if theirs.leases in (None, ours.leases) else "leases"
+        return ACCOUNTS
+    return "" if theirs.leases in (None, ours.leases) else LEASES
 
 
 def _may_have_hash(peer: Peer) -> bool:
-    """Return whether HashKV is worth asking for: the peer is not damaged, and not known to be unlevel."""
+    """Return whether HashKV is worth asking for: the peer is not damaged, and its revision may be equal."""
     report = None if peer.answer is None else peer.answer.report
     if report is None:
         return peer.is_foreign
-    return report.found is Found.NOTHING and (peer.mark is None or peer.is_level)
+    return report.found is Found.NOTHING and (peer.mark is None or peer.subject != KEYS)
 
 
 def _foreign_report(member_id: int, index: int, hashes: dict[int, int]) -> DataReport:

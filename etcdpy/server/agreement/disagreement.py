@@ -9,11 +9,11 @@ from dataclasses import asdict, dataclass
 from typing import Final
 lazy from pathlib import Path
 
+from etcdpy.server.agreement import KEYS
 from etcdpy.storage import wal
 lazy from etcdpy.config.logs.logger import Logger
 
 DISAGREEMENT_NAME: Final = "disagreement"
-KEYS: Final = "keys"
 
 
 @dataclass(slots=True)
@@ -21,11 +21,13 @@ class Difference:
     """How this member's data differs from that of one peer.
 
     Attributes:
-        applied: the index at which the difference was first seen. `revision` is this member's revision there.
+        applied: the index at which `subject` was first seen to differ. `revision` is the revision there.
         is_in_checksums: it was seen only in the stored checksums, of which one may be damaged.
         is_unexplained: a scrub since then has found no cause in this database. Later damage is no cause.
         is_confirmed: a majority of the voters has had this member's data since then.
-        subject: what was first seen to differ, for the log.
+        subject: the gravest of what is known to differ.
+        has_equal_keys: the keys are still compared, and have not differed. Release 0.11.0 did not compare
+            them once anything else differed, so its files lack this field.
     """
 
     applied: int
@@ -34,6 +36,7 @@ class Difference:
     is_unexplained: bool = False
     is_confirmed: bool = False
     subject: str = KEYS
+    has_equal_keys: bool = False
 
 
 class Disagreement:
@@ -127,4 +130,5 @@ def _difference(fields: Mapping[str, int]) -> Difference:
         bool(fields["is_unexplained"]),
         bool(fields["is_confirmed"]),
         str(fields.get("subject", KEYS)),
+        bool(fields.get("has_equal_keys")),
     )

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.server.agreement import KEYS
+
 if TYPE_CHECKING:
     from etcdpy.server.base.comparison_messages import Answer, Mark
 
@@ -39,7 +41,8 @@ class Peer:
     epoch: int = 0
     mark: Mark | None = None
     offset: int = 0
-    is_level: bool = False  # whether the revisions, accounts and leases were equal at `mark`
+    subject: str = KEYS  # which of the revisions, accounts and leases differed at `mark`, or ""
+    keys_differed_at: int = 0  # the latest index at which the keys were seen to differ
     proven_at: float = -math.inf
     needs_whole: bool = True
     whole_at: float = 0.0

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection
 
-from etcdpy.server.agreement import DECIDE, MANUAL
+from etcdpy.server.agreement import ACCOUNTS, DECIDE, KEYS, LEASES, MANUAL
 from etcdpy.server.agreement.votes import Evidence, count_votes, is_disputed, is_undecided, worst_damage
 from etcdpy.server.base.comparison_messages import DataReport, Found
 lazy from etcdpy.server.agreement.disagreement import Difference, Disagreement
@@ -37,6 +37,7 @@ class Standing:
         self._agreed: dict[int, int] = {}
         self._differed_at: dict[int, int] = {}  # the latest index at which each peer was seen to differ
         self._counts_from = 0  # equal records at an earlier index prove nothing
+        self.tie = ""  # the subject of a difference that no majority decides
         for member_id, difference in stored.differences.items():
             self._log_difference(member_id, difference)
         if not self.is_scrubbed:
@@ -62,8 +63,10 @@ class Standing:
         """Return whether this member or that peer knows of a difference between the two."""
         return member_id in self._stored.differences or self._is_accused_by(member_id)
 
-    def knows_difference(self, member_id: int) -> bool:
-        return member_id in self._stored.differences
+    def is_new(self, member_id: int, difference: Difference) -> bool:
+        """Return whether a difference adds to what is known about a peer. Differing keys hide all others."""
+        known = self._stored.differences.get(member_id)
+        return known is None or (known.has_equal_keys and known.subject != difference.subject)
 
     def needs_vote_of(self, member_id: int) -> bool:
         """Return whether it is unknown if a peer has had this member's data since the differences."""
@@ -114,12 +117,25 @@ class Standing:
         """Record that a peer's data differs."""
         self._agreed.pop(member_id, None)
         self._differed_at[member_id] = max(difference.applied, self._differed_at.get(member_id, 0))
+        is_new = self.is_new(member_id, difference)
         known = self._stored.differences.setdefault(member_id, difference)
         known.is_in_checksums &= difference.is_in_checksums
-        if known is difference:
-            self._log_difference(member_id, difference)
+        if is_new:
+            known.applied = difference.applied
+            known.revision = difference.revision
+            known.subject = difference.subject
+            known.has_equal_keys = difference.has_equal_keys
+            self._log_difference(member_id, known)
             self._scrub(self._scrubbed)
         self.update()
+
+    def differs_only_in(self, member_id: int, subject: str, index: int) -> None:
+        """Record that all records of a peer were equal at an index, but not its accounts or leases."""
+        known = self._stored.differences.get(member_id)
+        if known is not None and index >= known.applied:
+            known.subject = subject
+            known.has_equal_keys = True
+            self.update()
 
     def equals(self, member_id: int, index: int) -> bool:
         """Record that all records of a peer were equal at an index. Return False if they differed later."""
@@ -184,19 +200,24 @@ class Standing:
                 difference.is_confirmed = member_id in confirmed
             evidence = self.evidence()
             damage.is_disputed = is_disputed(evidence)
-            is_tied = is_undecided(evidence, was_undecided=damage.is_undecided)
+            subjects = (KEYS, ACCOUNTS, LEASES)  # gravest first
+            ties = (name for name in subjects if is_undecided(evidence, name, was_undecided=name == self.tie))
+            tie = next(ties, "")
         else:
             stored.clear()
             damage.is_disputed = False
-            is_tied = False
+            tie = ""
         stored.save()
         if stored.majority and not damage.is_outvoted:
             self._log_majority()
-        elif is_tied and not damage.is_undecided:
+        elif tie == KEYS and not damage.is_undecided:
             member.log.error("serving no keys until a majority decides whose data is right", remedy=DECIDE)
-        elif damage.is_contradicted and not (stored.majority or is_tied):
+        elif tie and tie != self.tie:
+            member.log.error("still serving, although no majority decides", subject=tie, remedy=DECIDE)
+        elif damage.is_contradicted and not (stored.majority or tie):
             member.log.info("no majority contradicts this member any more")
-        damage.set_opponents(sorted(stored.differences), bool(stored.majority), is_tied)
+        self.tie = tie
+        damage.set_opponents(sorted(stored.differences), bool(stored.majority), tie == KEYS)
 
 
 def _peer(member_id: int) -> dict[str, str]:

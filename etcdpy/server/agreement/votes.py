@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from itertools import combinations
 from typing import TYPE_CHECKING, NamedTuple
 
+from etcdpy.server.agreement import KEYS
 from etcdpy.server.base.comparison_messages import DataReport, Found
 lazy from etcdpy.state.mvcc.errors import Finding
 
@@ -85,8 +86,8 @@ def _disputes(evidence: Evidence) -> dict[int, Difference]:
     return disputes
 
 
-def is_undecided(evidence: Evidence, *, was_undecided: bool) -> bool:
-    """Return whether a dispute with other voters cannot be decided, so that this member may be the wrong one.
+def is_undecided(evidence: Evidence, subject: str = KEYS, *, was_undecided: bool) -> bool:
+    """Return whether a dispute with other voters about a subject is a tie, so that this member may be wrong.
 
     Once that is so, only votes end it. Otherwise the wrong member would serve while a voter catches up.
     """
@@ -94,6 +95,7 @@ def is_undecided(evidence: Evidence, *, was_undecided: bool) -> bool:
         member_id: difference
         for member_id, difference in _disputes(evidence).items()
         if member_id in evidence.voters and not _is_bad_checksum(difference, evidence.reports.get(member_id))
+        if subject == (difference.subject if difference.has_equal_keys else KEYS)
     }
     if not opponents or evidence.majority:
         return False

@@ -158,7 +158,7 @@ class Damage:
         has_file: False for the empty database of a member that cannot open its own, or has given it up.
         opponents: the members whose data is known to differ (see `server.agreement`).
         is_outvoted: whether a majority is among them. It stays true while damage decides the phase.
-        is_undecided: whether no majority can form, for either side. The phase is that of an outvoted member.
+        is_undecided: whether keys differ, and no majority can form. The phase is that of an outvoted member.
         is_disputed: whether it is open, or decided against this member, whose data is right.
     """
 

@@ -111,6 +111,7 @@ GAUGES = {
     "etcdpy_db_last_copy": "1 while the database is damaged and no healthy member is reachable.",
     "etcdpy_db_disagreements": "Number of peers whose data is known to differ from this member's.",
     "etcdpy_db_disagreement": "1 for each peer whose data is known to differ from this member's.",
+    "etcdpy_db_tie": "1 while no majority decides a difference in the `subject`. Only `keys` stops clients.",
     "etcdpy_db_outvoted": "1 while a majority of the voters has equal data that differs from this member's.",
     "etcdpy_db_flush_stalled": "1 while a flush of the database hangs and holds back writes.",
     "etcdpy_db_recent_repairs": "Number of repairs of the database within the last day.",

@@ -285,6 +285,8 @@ def _damage(member: Member, background: BackgroundTasks) -> Iterator[Family]:
     yield single("etcdpy_db_disagreements", len(damage.opponents))
     yield _by_label("etcdpy_db_disagreement", "peer", {f"{member_id:x}": 1 for member_id in damage.opponents})
     yield single("etcdpy_db_outvoted", int(damage.is_outvoted))
+    if tie := background.comparison.standing.tie:
+        yield _labelled("etcdpy_db_tie", subject=tie)
     yield single("etcdpy_db_flush_stalled", int(damage.is_stalled))
     yield single("etcdpy_db_recent_repairs", repair.repairs)
     if obstacle := repair.obstacle:

@@ -82,6 +82,20 @@ def test_members_that_refuse_until_a_decision_are_named_with_the_way_to_choose()
     assert found.summary.startswith("0 of 2 voting members work.")
 
 
+@pytest.mark.parametrize(
+    ("subject", "level"), [("leases", Severity.WARNING), ("users and roles", Severity.FAILING)]
+)
+def test_a_tie_that_stops_nobody_is_reported_with_its_subject(subject, level):
+    text = f'etcd_server_id{{server_id="1"}} 1\netcdpy_db_tie{{subject="{subject}"}} 1'
+    tie = parse_metrics(text).integrity.tie
+    found = report(*(differing(number, 3 - number, tie=tie) for number in (1, 2)))
+    (finding,) = (finding for finding in found.findings if finding.code == "different-data")
+    assert finding.level == level
+    assert finding.text.endswith(f"whose {subject} are right. They keep serving.")
+    assert "revoke or delete what differs" in finding.remedy
+    assert found.summary.startswith("2 of 2 voting members work.")
+
+
 def test_a_higher_revision_is_not_called_right():
     (finding,) = report(member(1, hash=Hash(9, 2, 5)), member(2), member(3, hash=Hash(9, 2, 6))).findings
     assert "may be wrong, and so may a higher revision" in finding.remedy

@@ -1,10 +1,12 @@
 """Members compare their data, and a wrong one is neither served nor copied. The clock is simulated."""
 
+import json
 from unittest.mock import patch
 
 import pytest
 
 from etcdpy.config.logs.logger import Logger
+from etcdpy.foundation.metrics import exposition
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission, UserAddOptions
 from etcdpy.raft.messages import ConfChange, ConfChangeType
@@ -15,6 +17,7 @@ from etcdpy.server.base.comparison_messages import Answer
 from etcdpy.server.base.errors import Outvoted, Undecided
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER, UNDECIDED, UNEXPLAINED
+from etcdpy.server.report import metrics
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage import wal
@@ -654,4 +657,136 @@ def test_a_member_with_equal_keys_does_not_vote_on_an_entry_that_it_lacks():
     with patch.object(SumScans, "is_possible", False):  # so that HashKV is compared
         scene.restart(behind)
         scene.run_for(comparison.VOTE_S_MAX + 5)
-    assert (refusal(wrong), refusal(leader)) == (Undecided, Undecided)
+    assert (tie(wrong), tie(leader)) == ("users and roles", "users and roles")
+
+
+# Ties about accounts and leases.
+
+SHORT_LEASE = ("lease_grant", pb.LeaseGrantRequest(ID=1, TTL=20))
+LONG_LEASE = divergence.CHANGES["lost lease"][0]
+DELETE_DORA = ("auth_user_delete", pb.AuthUserDeleteRequest(name="dora"))
+
+
+def tie(process):
+    return process.runtime.background.comparison.standing.tie
+
+
+def tied_scene(change, role=1):
+    """Return a scene whose third member is down, and in which one of the others has lost a change."""
+    scene = scene_with_accounts()
+    scene.wrong, scene.right, scene.down = scene.roles[role], scene.roles[1 - role], scene.roles[2]
+    scene.stop(scene.down)
+    lose(scene, scene.wrong, *change)
+    scene.run_without_outage(lambda: all(map(tie, scene.processes)), *scene.processes)
+    return scene
+
+
+def serve_for(scene, seconds):
+    until = scene.clock.now + seconds
+    scene.run_without_outage(lambda: scene.clock.now > until, *scene.processes)
+
+
+def await_tie_about_keys(scene):
+    scene.run_until(lambda: [refusal(process) for process in scene.processes] == [Undecided] * 2)
+
+
+def test_a_tie_about_a_lease_stops_nobody_and_ends_when_the_lease_expires():
+    scene = tied_scene(SHORT_LEASE)
+    for process in scene.processes:
+        families = metrics._damage(process.member, process.runtime.background)
+        assert 'etcdpy_db_tie{subject="leases"} 1' in exposition(families)
+    both = scene.processes
+    scene.run_without_outage(lambda: not any(damage(process).opponents for process in both), *both)
+    assert not scene.right.member.state.lessor.lookup(1)
+    assert not any(map(tie, scene.processes))
+
+
+def test_leases_expire_although_the_leader_lacks_one_and_revoking_that_ends_the_tie():
+    scene = tied_scene(LONG_LEASE, role=0)
+    scene.propose(scene.right, "lease_grant", pb.LeaseGrantRequest(ID=1, TTL=3))
+    scene.propose(scene.right, "put", pb.PutRequest(key=b"lock", lease=1))
+    scene.run_without_outage(lambda: not scene.right.member.state.store.get(b"lock"), *scene.processes)
+    assert all(map(tie, scene.processes))
+    scene.propose(scene.right, "lease_revoke", pb.LeaseRevokeRequest(ID=LONG_LEASE[1].ID))
+    scene.run_without_outage(lambda: not any(map(tie, scene.processes)), *scene.processes)
+
+
+def test_a_tie_about_accounts_is_logged_once_survives_a_restart_and_is_broken_by_the_third_member():
+    with patch.object(Logger, "error") as error:
+        scene = tied_scene(DELETE_DORA)
+        serve_for(scene, 5)
+    logged = [call.kwargs["subject"] for call in error.call_args_list if "still serving" in call.args[0]]
+    assert logged == ["users and roles"] * 2
+    wrong = scene.restart(scene.wrong)
+    assert (tie(wrong), refusal(wrong)) == ("users and roles", None)
+    third = scene.start(scene.down)
+    scene.run_without_outage(lambda: refusal(wrong) is Outvoted and not tie(scene.right), scene.right, third)
+
+
+@pytest.mark.parametrize("fault", ["skipped key", "stored wrongly", "before a restart", "key of that lease"])
+def test_differing_keys_are_found_during_a_tie_about_a_lease(fault):
+    scene = tied_scene(SHORT_LEASE)
+    if fault == "stored wrongly":
+        store_wrongly(scene, scene.wrong)
+    elif fault == "key of that lease":
+        scene.propose(scene.right, "put", pb.PutRequest(key=b"lock", lease=1))
+    elif fault == "skipped key":
+        scene.go_wrong(scene.wrong, fault)
+    else:
+        with patch.object(comparison.Comparison, "tick"):
+            scene.go_wrong(scene.wrong, "skipped key")
+            scene.run_for(1)
+            scene.restart(scene.wrong)
+            scene.right = scene.restart(scene.right)
+    await_tie_about_keys(scene)
+    scene.run_for(25)
+    assert [tie(process) for process in scene.processes] == ["keys"] * 2
+    assert scene.right.member.state.lessor.lookup(1), "its owner could not renew it"
+
+
+def test_keys_come_first_if_a_lease_begins_to_differ_at_the_same_time():
+    scene = scene_with_accounts()
+    scene.run_for(2)
+    scene.stop(scene.first_leader)
+    scene.run_until(lambda: scene.leader() is not None)
+    with patch.object(comparison.Comparison, "tick"):
+        lose(scene, scene.wrong, *LONG_LEASE)
+        scene.run_for(0.5)
+        scene.go_wrong(scene.wrong, "skipped key")
+        scene.run_for(0.5)
+    await_tie_about_keys(scene)
+
+
+def test_members_serve_again_when_only_their_accounts_still_differ():
+    scene = tied_scene(DELETE_DORA)
+    scene.go_wrong(scene.wrong, "skipped key")
+    await_tie_about_keys(scene)
+    scene.propose(scene.right, "delete_range", pb.DeleteRangeRequest(key=KEY))
+    scene.write(b"later")
+    revision = scene.right.member.state.store.revision
+    scene.propose(scene.right, "compaction", pb.CompactionRequest(revision=revision))
+    scene.run_until(lambda: not any(map(refusal, scene.processes)))
+    assert [tie(process) for process in scene.processes] == ["users and roles"] * 2
+
+
+def restart_with_file_of_previous_release(scene, process):
+    path = layout(process.machine.config).snap_dir / DISAGREEMENT_NAME
+    fields = json.loads(process.machine.disk.read(path))
+    for difference in fields["differences"].values():
+        del difference["has_equal_keys"]
+    wal.replace_file(process.machine.disk, path, json.dumps(fields).encode())
+    return scene.restart(process)
+
+
+@pytest.mark.parametrize("do_keys_differ", [False, True])
+def test_a_tie_that_the_previous_release_has_stored_may_hide_differing_keys(do_keys_differ):
+    scene = tied_scene(LONG_LEASE)
+    with patch.object(comparison.Comparison, "tick"):
+        if do_keys_differ:
+            scene.go_wrong(scene.wrong, "skipped key")
+        scene.run_for(1)
+        for process in list(scene.processes):
+            assert refusal(restart_with_file_of_previous_release(scene, process)) is Undecided
+    scene.run_for(10)
+    expected = ("keys", Undecided) if do_keys_differ else ("leases", None)
+    assert [(tie(process), refusal(process)) for process in scene.processes] == [expected] * 2

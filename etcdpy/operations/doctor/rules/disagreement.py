@@ -5,6 +5,7 @@ from typing import Final
 
 from etcdpy.operations.doctor.report import Finding, Severity
 from etcdpy.operations.doctor.rules.remedies import RECOVER_FROM_ONE
+from etcdpy.server.agreement import KEYS, LEASES
 from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED
 from etcdpy.server.report.status_codes import StatusCode
 lazy from etcdpy.operations.doctor.observations import Observations, SeenMember
@@ -26,6 +27,10 @@ _CHOOSE_FOR_OUTVOTED: Final = (
     "If the majority is right, move only its member/snap/db away, and start "
     "it as usual, but without --auto-maintenance=false. If it is outvoted again, its log is wrong too: move "
     f"all its data away, and start it with --join. If its data is right, {RECOVER_FROM_ONE}"
+)
+_END_TIE: Final = (
+    "Start any member that is down, so that it breaks the tie. Or compare `lease list` and `auth dump` at "
+    "each member, and revoke or delete what differs. A write that only one side accepts stops both."
 )
 # A member's own explanation can end with a page, whose name depends on its release. The report names ours.
 _PAGE_REFERENCE: Final = ", see docs/operate/"
@@ -74,9 +79,16 @@ def reported_differences(seen: Observations) -> Iterator[Finding]:
             {member_id for pair in open_pairs for member_id in pair} | {member.id for member in unnamed}
         )
         text = f"The members have found that their data differs: {'; '.join(parts)}."
+        ties = {member.integrity.tie for member in seen.members} - {""}
+        level = Severity.FAILING
+        remedy = CHOOSE_AND_REPLACE
         if any(member.integrity.is_undecided for member in seen.members):
             text += " No majority decides, so they serve no keys."
-        yield Finding(Severity.FAILING, "different-data", text, CHOOSE_AND_REPLACE, tuple(ids))
+        elif ties and KEYS not in ties:
+            text += f" No majority decides whose {' or '.join(sorted(ties))} are right. They keep serving."
+            level = Severity.WARNING if ties == {LEASES} else level
+            remedy = _END_TIE
+        yield Finding(level, "different-data", text, remedy, tuple(ids))
 
 
 def is_leader_disputed(seen: Observations) -> bool:
