@@ -30,7 +30,7 @@ RUN ETCDPY_PURE=${ETCDPY_PURE:-0} pip --python /opt/etcdpy/bin/python install --
 FROM python:3.15-slim
 LABEL org.opencontainers.image.title="etcdpy" \
       org.opencontainers.image.description="An etcd-compatible Raft key-value server in Python" \
-      org.opencontainers.image.version="0.11.0" \
+      org.opencontainers.image.version="0.12.0" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.base.name="docker.io/library/python:3.15-slim"
 # The base image has no bytecode of the standard library. With a read-only root, each command would compile it again.

@@ -8,7 +8,7 @@
 
 x-image: &image
   # A build in another project must not change this one's members.
-  image: ${COMPOSE_PROJECT_NAME}-etcdpy:0.11.0
+  image: ${COMPOSE_PROJECT_NAME}-etcdpy:0.12.0
   pull_policy: never
 
 x-member: &member

@@ -21,7 +21,7 @@ spec:
       type: RuntimeDefault
   containers:
   - name: etcd
-    image: registry.example.com/etcdpy/etcd:3.7.5-0.11.0
+    image: registry.example.com/etcdpy/etcd:3.7.5-0.12.0
     imagePullPolicy: IfNotPresent
     command:
     - etcd

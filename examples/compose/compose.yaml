@@ -15,7 +15,7 @@ include:
 services:
   greeter:
     # The members' image has the client. A real application builds its own, and installs etcdpy there.
-    image: ${COMPOSE_PROJECT_NAME}-etcdpy:0.11.0
+    image: ${COMPOSE_PROJECT_NAME}-etcdpy:0.12.0
     pull_policy: never
     entrypoint: [/opt/etcdpy/bin/python, -u, /app/greeter.py]
     init: true

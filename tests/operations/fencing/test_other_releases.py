@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.operations.fencing.hosts import REPLACED, REPORTED, SPLIT_BRAIN, Site
+from tests.operations.fencing.hosts import REPORTED, SPLIT_BRAIN, Site
 from tests.support.programs import built_kind
 from tests.support.releases import PREVIOUS_RELEASE, extracted
 from tests.support.waiting import eventually
@@ -97,7 +97,7 @@ def test_an_old_member_of_the_previous_release_is_fenced(tmp_path, previous):
         site.serve(recovered)
         site.write(recovered, "new")
         site.boot(old, command=previous)
-        assert site.ends_with(old, REPLACED) == 1
+        site.check_fenced(old)
         site.write(recovered, "still")
 
 
