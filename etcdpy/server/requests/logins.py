@@ -27,6 +27,8 @@ lazy from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.server.base.platform import Worker
 lazy from etcdpy.server.core.member import Member
 
+type Hashed = Callable[[str | None, Exception | None], None]
+
 
 class Caller(Protocol):
     """The RPC that waits for a bcrypt result; see `rpc.grpc.call.Call`."""
@@ -61,21 +63,23 @@ class Logins:
         self._member.confirm_read(on_success(partial(self._log_in, request, done, caller), done))
 
     def hash_password(
-        self,
-        password: str,
-        done: Callable[[str | None, Exception | None], None],
-        caller: Caller | None = None,
+        self, password: str, done: Hashed, caller: Caller | None = None, find_old: Callable[[], bytes] = bytes
     ) -> None:
         """Hash a new password. `done` receives the `hashedPassword` to propose in its place.
 
+        A new hash would end the user's streams, so the one that `find_old` returns is kept if it matches.
         If the caller's RPC ends first, `done` is not called.
 
         Raises:
             PasswordTooLong: bcrypt would ignore the end of the password.
         """
         data = passwords.encode_password(password)
-        cost = self._member.state.auth.bcrypt_cost
-        self._add(_Job(lambda: passwords.encode_hash(passwords.hash_password(data, cost)), done, caller), "")
+
+        def add() -> None:
+            compute = partial(passwords.hash_password, data, self._member.state.auth.bcrypt_cost, find_old())
+            self._add(_Job(lambda: passwords.encode_hash(compute()), done, caller), "")
+
+        self._member.confirm_read(lambda error: add() if error is None else done(None, error))
 
     def _log_in(
         self, request: pb.AuthenticateRequest, done: Done, caller: Caller | None, prefix: str = ""

@@ -29,8 +29,10 @@ def encode_password(password: str) -> bytes:
     return data
 
 
-def hash_password(password: bytes, cost: int) -> bytes:
-    """Return the bcrypt hash of a password, with a random salt."""
+def hash_password(password: bytes, cost: int, old: bytes = b"") -> bytes:
+    """Return `old` if it is a hash of the password at this cost, otherwise a hash with a random salt."""
+    if old[3:7] == b"$%02d$" % cost and password_matches(password.decode(), old):
+        return old
     return bcrypt.hashpw(password, bcrypt.gensalt(cost, _REVISION))
 
 

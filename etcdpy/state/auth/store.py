@@ -131,6 +131,8 @@ class AuthStore:
         if self.is_enabled:
             tokens.enable()
         self._accounts: dict[str, Account] = {}  # filled by `account_of`
+        # A password that is set again keeps its hash, so only the revision tells the JWTs from before.
+        self._password_revisions: dict[str, int] = {} if replaced is None else replaced._password_revisions
         self.on_withdrawal: list[Callable[[], None]] = []
         if replaced is not None:
             self._take_over(replaced)
@@ -157,7 +159,8 @@ class AuthStore:
             raise InvalidAuthToken
         if info.password_id:
             user = self._users.get(info.username)
-            if user is not None and info.password_id != passwords.password_id(user.password):
+            is_old = info.revision < self._password_revisions.get(info.username, 0)
+            if user is not None and (is_old or info.password_id != passwords.password_id(user.password)):
                 raise InvalidAuthToken
         return info
 
@@ -409,6 +412,7 @@ class AuthStore:
         del self._users[request.name]
         self._logins.pop(request.name, None)
         self._accounts.pop(request.name, None)
+        self._password_revisions.pop(request.name, None)
         self._admins.discard(request.name)
         self._permitted.pop(request.name, None)
         self._delete_row(Bucket.AUTH_USERS, encode_name(request.name))
@@ -431,6 +435,7 @@ class AuthStore:
         user.password = password
         self._save_user(user)
         self._increment_revision()
+        self._password_revisions[request.name] = self.revision
         self.tokens.invalidate_user(request.name)
         self._report_withdrawal()
         return pb.AuthUserChangePasswordResponse()

@@ -302,7 +302,7 @@ class FakeMember:
             action()
 
     def hash_password(
-        self, password: str, done: Callable[[str | None, Exception | None], None], caller: object
+        self, password: str, done: Callable[..., None], caller: object, find_old: object
     ) -> None:
         done("", None)
 

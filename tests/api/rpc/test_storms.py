@@ -43,10 +43,10 @@ class Bcrypt:
             monkeypatch.setattr(passwords, name, self._recording(getattr(passwords, name)))
 
     def _recording(self, function):
-        def run(password, argument):
+        def run(password, *arguments):
             self.passwords.append(password if isinstance(password, str) else password.decode())
             self.may_run.wait()
-            return function(password, argument)
+            return function(password, *arguments)
 
         return run
 

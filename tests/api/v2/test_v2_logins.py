@@ -104,6 +104,15 @@ def test_a_withdrawn_right_ends_requests_and_watches(root, connect, withdrawal):
     assert bob.keys("GET", "/k").status == 401
 
 
+def test_a_watch_outlives_the_same_password_and_the_change_of_another_user(root, connect):
+    bob = connect("bob:grün:1")
+    with closing(bob.wait("/k")) as watch:
+        root.user_change_password("bob", "grün:1")
+        root.user_delete("alice")
+        assert bob.keys("PUT", "/k", value="later").status == 201
+        assert "later" in str(watch.next())
+
+
 @pytest.mark.release
 def test_enabling_authentication_ends_an_anonymous_watch(etcd_client, connect):
     with closing(connect().wait("/k")) as watch:

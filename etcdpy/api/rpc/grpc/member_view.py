@@ -20,7 +20,7 @@ lazy from etcdpy.server.core.account_log import FailureLog
 lazy from etcdpy.server.core.counters import MemberMetrics
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.server.repair.damage_guard import Guard
-lazy from etcdpy.server.requests.logins import Caller
+lazy from etcdpy.server.requests.logins import Caller, Hashed
 lazy from etcdpy.server.requests.membership_changes import MemberChange
 lazy from etcdpy.server.snapshots import SnapshotReader
 lazy from etcdpy.server.space.delete_size import DeletingRequest
@@ -221,9 +221,9 @@ class MemberView(RoutedMember, Protocol):
         """Check a password and create a token. The response is an AuthenticateResponse with the token."""
 
     def hash_password(
-        self, password: str, done: Callable[[str | None, Exception | None], None], caller: Caller
+        self, password: str, done: Hashed, caller: Caller, find_old: Callable[[], bytes]
     ) -> None:
-        """Hash a password for a proposal. Raises PasswordTooLong."""
+        """Hash a password for a proposal, unless `find_old` returns its hash. Raises PasswordTooLong."""
 
     def open_snapshot(self, done: Callable[[SnapshotReader | None, Exception | None], None]) -> None:
         """Create a snapshot of all applied entries.

@@ -7,12 +7,14 @@ because they are hashed before the request is proposed.
 from functools import partial
 
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
+from etcdpy.api.rpc.grpc.permissions import auth_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.names import encode_name
 from etcdpy.server.apply.requests import REQUEST_TYPES
+from etcdpy.state.auth import NO_USER
 from etcdpy.state.auth.errors import NameTooLong
 from etcdpy.storage.bolt.page import KEY_BYTES_MAX
 lazy from etcdpy.api.rpc.grpc.call import Call
@@ -90,6 +92,15 @@ class Auth(Service):
     def _hash_and_propose(
         self, call: Call, field: str, request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest
     ) -> None:
+        member = self._member
+        info = auth_info(member, call) if member.state.auth.is_enabled else NO_USER
+
+        def find_old() -> bytes:
+            # The duration shows whether the password has matched, and only root may find that out.
+            auth = member.state.auth
+            may_compare = auth.is_admin(info) and auth.has_user(request.name)
+            return (auth.stored_password(request.name) or b"") if may_compare else b""
+
         def hashed(password_hash: str | None, error: Exception | None) -> None:
             if password_hash is None:
                 call.fail(to_rpc_error(error or RuntimeError("no hash")))
@@ -101,7 +112,7 @@ class Auth(Service):
             except FAULTS as fault:
                 call.fail(to_rpc_error(fault))
 
-        self._member.hash_password(request.password, hashed, call)
+        member.hash_password(request.password, hashed, call, find_old)
 
     def _propose(self, kind: str, call: Call, data: bytes) -> None:
         self.propose(call, kind, decode_request(REQUEST_TYPES[kind], data))
