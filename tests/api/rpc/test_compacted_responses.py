@@ -57,7 +57,6 @@ async def read_some(peer, stream_id):
         await peer.read_frame()
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("path", LISTS)
 @run_async
 async def test_response_that_is_being_read_finishes_although_the_quota_is_reached(tmp_path, path):

@@ -35,7 +35,6 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.land
 
 
-@pytest.mark.release
 def test_forty_of_the_largest_requests_and_responses_fit_into_the_least_memory():
     message, calls = bytes(Config().max_request_bytes), []
     packed = pack_message(message)
@@ -61,7 +60,6 @@ def test_forty_of_the_largest_requests_and_responses_fit_into_the_least_memory()
     run_on("asyncio", scenario)
 
 
-@pytest.mark.release
 def test_hashes_of_64_revisions_wait_together():
     async def scenario():
         async with embed.member() as server, AsyncClient(server.client_urls[0]) as client:

@@ -12,7 +12,7 @@ from tests.api.rpc.listening import GrpcPeer, LogRecorder, Peer, client_port, on
 from tests.support.pki import Authority
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 @pytest.fixture

@@ -8,6 +8,7 @@ from etcdpy.api.rpc.grpc.errors import Code
 from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.api.rpc.services.long_calls import STEP_CALLS_MAX
 from etcdpy.api.rpc.services.maintenance import Maintenance
+from etcdpy.api.rpc.services.range_stream import FIRST_CHUNK_KEYS
 from etcdpy.api.rpc.services.usage import Usage
 from etcdpy.api.rpc.services.watch import PENDING_BYTES_MAX, Watch
 from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, decode_user_label
@@ -17,11 +18,13 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.state.auth import AuthStore
+from etcdpy.state.auth.errors import InvalidAuthToken
 from etcdpy.state.auth.jwt_tokens import JwtTokens, Keys
 from etcdpy.state.auth.tokens import SimpleTokens
 from tests.api.rpc.fakes import FakeConfig, FakeMember, FakeSnapshot, RecordingCall, Stream
 
 TTL_S = 300
+RANGE_STREAM = "/etcdserverpb.KV/RangeStream"
 
 
 class Scene:
@@ -303,6 +306,87 @@ def test_a_new_password_ends_the_watches_of_the_old_one(login, in_snapshot):
     scene.settle()
     assert (values(alice), values(bob), values(renewed)) == ([], [b"secret"], [b"secret"])
     assert [has_ended(stream) for stream in (alice, bob, renewed)] == [True, False, False]
+
+
+def keep_password(scene):
+    scene.auth.user_change_password(pb.AuthUserChangePasswordRequest(name="alice", hashedPassword="eA=="))
+
+
+def grant_again(scene):
+    scene.grant("alice", Permission.READWRITE)
+    scene.auth.user_grant_role(pb.AuthUserGrantRoleRequest(user="alice", role="alice"))
+
+
+def move_permission(scene):
+    scene.auth.role_add(pb.AuthRoleAddRequest(name="team"))
+    scene.grant("team", Permission.READWRITE, b"a", b"b")
+    scene.grant("team", Permission.READWRITE, b"b", b"c")
+    scene.auth.user_grant_role(pb.AuthUserGrantRoleRequest(user="alice", role="team"))
+    delete_role(scene)
+
+
+def remove_another_user(scene):
+    scene.grant("bob", Permission.WRITE)
+    scene.auth.user_delete(pb.AuthUserDeleteRequest(name="bob"))
+
+
+def enable_again(scene):
+    scene.auth.enable(pb.AuthEnableRequest())
+    scene.auth.disable(pb.AuthDisableRequest())
+    scene.auth.enable(pb.AuthEnableRequest())
+
+
+HARMLESS_CHANGES = [keep_password, grant_again, move_permission, remove_another_user, enable_again]
+
+
+@pytest.mark.parametrize("in_snapshot", [False, True], ids=["entry", "snapshot"])
+@pytest.mark.parametrize("change", HARMLESS_CHANGES)
+def test_a_change_that_takes_nothing_from_a_user_ends_none_of_its_streams(scene, change, in_snapshot):
+    scene.member.state.lessor.grant(1, 60)
+    for number in range(3 * FIRST_CHUNK_KEYS):
+        scene.member.write(b"a/%02d" % number, b"holder")
+    watch = scene.watch("alice", range_end=b"c")
+    router = make_router(scene.member, Health())
+    requests = LONG_CALLS | {RANGE_STREAM: pb.RangeRequest(key=b"a", range_end=b"c")}
+    calls = {path: scene.call("alice") for path in requests if "Snapshot" not in path}
+    for path, call in calls.items():
+        router.start(router.method(path), call, requests[path].SerializeToString())
+        renew(call)
+        if path != RANGE_STREAM:  # the last one, whose chunks follow the change
+            scene.settle()
+    assert not any(call.closed for call in calls.values())
+    scene.install_snapshot(change) if in_snapshot else change(scene)
+    scene.member.write(b"b", b"later")
+    for call in calls.values():
+        renew(call)
+    scene.settle()
+    assert b"later" in values(watch)
+    assert {path: call.error for path, call in calls.items() if call.closed} == {RANGE_STREAM: None}
+
+
+@pytest.mark.parametrize("login", ["simple", "jwt"])
+def test_the_same_password_ends_the_earlier_tokens(login):
+    scene = Scene(login)
+    token, other = (scene.call(user).metadata["token"] for user in ("alice", "bob"))
+    keep_password(scene)
+    assert scene.auth.identify(other).username == "bob"
+    scene.install_snapshot(grant_again)
+    with pytest.raises(InvalidAuthToken):
+        scene.auth.identify(token)
+    assert scene.auth.identify(scene.call("alice").metadata["token"]).username == "alice"
+
+
+def test_a_keep_alive_outlives_a_jwt_from_before_the_change_of_another_user():
+    scene = Scene("jwt")
+    scene.member.state.lessor.grant(1, 60)
+    router, call = make_router(scene.member, Health()), scene.call("alice")
+    remove_another_user(scene)
+    router.start(router.method("/etcdserverpb.Lease/LeaseKeepAlive"), call)
+    renew(call)
+    scene.clock.now += TTL_S + 1
+    renew(call)
+    scene.settle()
+    assert (call.error, len(call.sent)) == (None, 2)
 
 
 def test_a_new_password_ends_no_watch_of_a_certificate():

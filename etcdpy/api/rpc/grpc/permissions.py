@@ -185,8 +185,8 @@ def check_renewal(member: MemberView, call: Call, lease_id: int) -> None:
         raise RpcError(Code.UNAVAILABLE, LOGIN_ENDED)
     info = user_info(member, call)
     state.permissions.check_lease(info, lease_id)
-    # An older JWT may be from before a new password.
-    if login is None and token_of(call) is not None and info.revision == auth.revision:
+    # An older JWT without a password ID may be from before a new password.
+    if login is None and token_of(call) is not None and (info.password_id or info.revision == auth.revision):
         call.login = auth.login_of(info.username)
 
 
