@@ -57,6 +57,7 @@ from etcdpy.server.disk.log_writer import LogWriter
 from etcdpy.server.process import heap
 from etcdpy.server.process.descriptors import RESERVED_DESCRIPTORS, descriptors_max
 from etcdpy.server.process.exception_handler import ExceptionHandler
+from etcdpy.server.process.late_modules import keep_late_modules
 from etcdpy.server.process.processors import processor_count
 from etcdpy.server.report import backup_settings
 from etcdpy.server.report import startup_settings as config_report
@@ -624,6 +625,7 @@ def run(
             on_failure(cause)
     # Limits how long a thread that finishes disk I/O waits for the event loop to release the GIL.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    keep_late_modules()
     gc.collect()  # each dataclass with slots has replaced a class, which is now garbage
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)

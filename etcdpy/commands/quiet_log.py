@@ -5,11 +5,11 @@ import os
 from collections.abc import Sequence
 from typing import Final
 
+from etcdpy.commands.commandline.plain_lines import plain_line
 from etcdpy.config import image_variables
 from etcdpy.config.logs.line_queue import stream_queue
 from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.config.sources import PREFIX
-lazy from etcdpy.commands.commandline.plain_lines import plain_line
 lazy from etcdpy.config.logs.outputs import Sink
 
 # `failed_start` says the same, and adds the next step.

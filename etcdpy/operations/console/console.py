@@ -75,6 +75,7 @@ class Console:
         self._serves_other_machines = config.enable_console
         self._backpressure = UNLIMITED
         self._router: Router | None = None
+        find_page("")  # reads all files now, before an upgrade can replace them
 
     def start(self, listeners: Listeners) -> None:
         """Start sampling the member's activity. Sampling stops when the listeners stop."""

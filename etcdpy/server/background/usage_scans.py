@@ -8,13 +8,13 @@ from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.base.errors import ServerError, TooManyRequests
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.startup.bootstrap import layout
+from etcdpy.state.mvcc.usage_scan import UsageScan
+from etcdpy.state.usage.sums import UsageSums
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 from etcdpy.storage.backend.volume import Volume, volume_of
 lazy from etcdpy.foundation.deployment import own_deployment_label
 lazy from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
 lazy from etcdpy.server.core.member import Member
-lazy from etcdpy.state.mvcc.usage_scan import UsageScan
-lazy from etcdpy.state.usage.sums import UsageSums
 
 # Maximum number of concurrent scans. They run round-robin, so that a short scan does not have to wait for a
 # long scan to finish. Each scan needs up to 4 MiB.

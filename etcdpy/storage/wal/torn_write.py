@@ -14,6 +14,7 @@ A corrupt record whose value has many zeros could pass that test, so two more co
 """
 
 from etcdpy.storage.wal.files import SECTOR_BYTES
+from etcdpy.storage.wal.later_append import has_later_append
 from etcdpy.storage.wal.record import (
     FIELD_BYTES,
     FRAME_HEAD_BYTES_MAX,
@@ -24,7 +25,6 @@ from etcdpy.storage.wal.record import (
     read_length,
     read_sizes,
 )
-lazy from etcdpy.storage.wal.later_append import has_later_append
 
 
 def is_torn(data: Content, offset: int, first_index: int = 0) -> bool:

@@ -10,9 +10,9 @@ from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest, Usa
 from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.state.auth.errors import PermissionDenied
 from etcdpy.state.auth.store import ROOT, Account
+from etcdpy.state.usage.sums import check_request
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
-lazy from etcdpy.state.usage.sums import check_request
 
 
 class Usage(Service):
