@@ -5,7 +5,7 @@ After an upgrade in place, such an import would fail or mix two releases. Import
 
 import sys
 from importlib.machinery import SourceFileLoader
-from importlib.util import spec_from_file_location
+from importlib.util import spec_from_loader
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -37,5 +37,5 @@ def keep_late_modules() -> None:
         for file in (Path(__file__).parents[2] / folder).iterdir():
             name = f"etcdpy/{folder}/{file.stem}".replace("/", ".").removesuffix(".__init__")
             if file.suffix == ".py" and file.stem.isidentifier() and name not in sys.modules:
-                specs[name] = spec_from_file_location(name, file, loader=KeptSource(name, str(file)))
+                specs[name] = spec_from_loader(name, KeptSource(name, str(file)))  # type: ignore[arg-type]
     sys.meta_path.insert(0, SimpleNamespace(find_spec=lambda name, *_: specs.get(name)))
