@@ -12,6 +12,8 @@ import pytest
 
 from etcdpy.api.rpc.services.watch_rights import WITHDRAWN
 from etcdpy.client import AuthFailed, Client, PermissionDenied, prefix
+from etcdpy.proto.rpc_pb2 import AuthUserChangePasswordRequest
+from etcdpy.state.auth import passwords
 from tests.support.client import Client as RawClient
 from tests.support.inprocess import cluster, isolate, leader_of, outrun, run
 from tests.support.programs import clean_environment, reference_program
@@ -42,6 +44,13 @@ def log_in(endpoint, name):
     return Client(endpoint, user=name, password="pw", timeout=WAIT_S)
 
 
+def rehash_password(scene):
+    """Give alice a new hash, which counts as a change. The text stays, so that a client can log in again."""
+    hashed = passwords.encode_hash(passwords.hash_password(b"pw", 4))
+    with RawClient(scene.member) as client:
+        client.log_in("root", "pw").call(AuthUserChangePasswordRequest(name="alice", hashedPassword=hashed))
+
+
 @pytest.fixture
 def scene(request, candidate, tmp_path, route, tokens):
     """A member with users, but without authentication yet. Watchers connect to `endpoint`."""
@@ -59,6 +68,7 @@ def scene(request, candidate, tmp_path, route, tokens):
         yield SimpleNamespace(
             root=stack.enter_context(log_in(server.endpoint, "root")),
             endpoint=front.endpoint,
+            member=server.endpoint,
             watchers=lambda: scrape(server.endpoint).value("etcd_debugging_mvcc_watcher_total"),
             is_polled=is_etcd,
             enter=stack.enter_context,
@@ -161,7 +171,7 @@ def test_a_new_password_cuts_off_only_those_who_do_not_know_it(scene):
     root.auth_enable()
     old = scene.enter(raw_watch(scene.endpoint, "alice"))
     watch = scene.enter(log_in(scene.endpoint, "alice")).watch("a")
-    root.user_change_password("alice", "pw")  # the same text, so that this client can log in again
+    rehash_password(scene)
     root.put("a", "1")
     root.put("a", "2")
     assert read(watch, 2) == [b"1", b"2"]
@@ -194,7 +204,7 @@ def test_a_command_logs_in_again_and_names_a_lost_permission(scene, program):
             root.auth_enable()
             root.put("a", "2")
             assert [process.stdout.readline() for _ in range(3)] == ["PUT\n", "a\n", "2\n"]
-            root.user_change_password("alice", "pw")
+            rehash_password(scene)
             root.put("a", "3")
             assert [process.stdout.readline() for _ in range(3)] == ["PUT\n", "a\n", "3\n"]
             root.user_revoke_role("alice", "alice")
