@@ -67,7 +67,7 @@ class Logins:
     ) -> None:
         """Hash a new password. `done` receives the `hashedPassword` to propose in its place.
 
-        A new hash would end the user's streams, so the one that `find_old` returns is kept if it matches.
+        If the hash that `find_old` returns matches, the new one shows that, and ends no streams.
         If the caller's RPC ends first, `done` is not called.
 
         Raises:

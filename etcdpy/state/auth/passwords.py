@@ -19,6 +19,10 @@ COST_MAX = 31
 # The bcrypt revision that Go writes. Hashes of all revisions can be verified.
 _REVISION: Final = b"2a"
 _SALT_AND_HASH_LETTERS: Final = 53
+# A password that is set again needs a new hash, which ends its JWTs. But its streams must go on, and no other
+# member sees the password. So the new salt begins with this word and an id of the password's first hash.
+_REPEATED: Final = b"again"
+_ORIGIN: Final = slice(7, 22)
 
 
 def encode_password(password: str) -> bytes:
@@ -30,10 +34,19 @@ def encode_password(password: str) -> bytes:
 
 
 def hash_password(password: bytes, cost: int, old: bytes = b"") -> bytes:
-    """Return `old` if it is a hash of the password at this cost, otherwise a hash with a random salt."""
-    if old[3:7] == b"$%02d$" % cost and password_matches(password.decode(), old):
-        return old
-    return bcrypt.hashpw(password, bcrypt.gensalt(cost, _REVISION))
+    """Return a new bcrypt hash of a password. If `old` is one too, both have the same `origin_of`."""
+    salt = bytearray(bcrypt.gensalt(cost, _REVISION))
+    is_affordable = old[4:6] <= b"%02d" % max(cost, COST_DEFAULT)  # a check at the highest cost takes days
+    if old and is_affordable and password_matches(password.decode(), old):
+        salt[_ORIGIN] = origin_of(old)
+    return bcrypt.hashpw(password, bytes(salt))
+
+
+def origin_of(hashed: bytes) -> bytes:
+    """Return what stays the same in a user's hashes until the password changes."""
+    if hashed[_ORIGIN].startswith(_REPEATED):
+        return hashed[_ORIGIN]
+    return _REPEATED + password_id(hashed)[:10].encode()
 
 
 def password_matches(password: str, hashed: bytes) -> bool:

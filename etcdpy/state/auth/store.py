@@ -73,8 +73,8 @@ class Login(NamedTuple):
     """A user who has been identified. Unlike a token, it never expires. The empty login is anonymous."""
 
     username: str = ""
-    password_hash: bytes | None = None
-    """The stored hash at that time, or None if a certificate has identified the user."""
+    password_origin: bytes | None = None
+    """Identifies the password at that time. None if a certificate has identified the user."""
 
 
 class AuthStore:
@@ -131,8 +131,6 @@ class AuthStore:
         if self.is_enabled:
             tokens.enable()
         self._accounts: dict[str, Account] = {}  # filled by `account_of`
-        # A password that is set again keeps its hash, so only the revision tells the JWTs from before.
-        self._password_revisions: dict[str, int] = {} if replaced is None else replaced._password_revisions
         self.on_withdrawal: list[Callable[[], None]] = []
         if replaced is not None:
             self._take_over(replaced)
@@ -141,7 +139,7 @@ class AuthStore:
         """Keep the accounts and callbacks of the store before a snapshot."""
         for name, account in replaced._accounts.items():
             # The skipped entries may have deleted the user and created another. Only the password shows that.
-            if name in self._users and self._users[name].password == replaced._users[name].password:
+            if self.login_of(name) == replaced.login_of(name):
                 self._accounts[name] = account
         self.on_withdrawal = replaced.on_withdrawal
         self._report_withdrawal()
@@ -159,8 +157,7 @@ class AuthStore:
             raise InvalidAuthToken
         if info.password_id:
             user = self._users.get(info.username)
-            is_old = info.revision < self._password_revisions.get(info.username, 0)
-            if user is not None and (is_old or info.password_id != passwords.password_id(user.password)):
+            if user is not None and info.password_id != passwords.password_id(user.password):
                 raise InvalidAuthToken
         return info
 
@@ -178,14 +175,15 @@ class AuthStore:
         if login is None:
             if (user := self._users.get(username)) is None:
                 return Login()
-            login = Login(username, user.password)
+            login = Login(username, passwords.origin_of(user.password))
             self._logins[username] = login
         return login
 
     def accepts(self, login: Login) -> bool:
         """Return whether a login's user still exists and has the same password, or auth is disabled."""
-        user = self._users.get(login.username)
-        return not self.is_enabled or (user is not None and login.password_hash in (None, user.password))
+        if login.password_origin is None:
+            return not self.is_enabled or login.username in self._users
+        return not self.is_enabled or login == self.login_of(login.username)
 
     def required_index(self, token: str) -> int:
         """Return the log index that has to be applied before `identify` can check the token, or 0."""
@@ -412,7 +410,6 @@ class AuthStore:
         del self._users[request.name]
         self._logins.pop(request.name, None)
         self._accounts.pop(request.name, None)
-        self._password_revisions.pop(request.name, None)
         self._admins.discard(request.name)
         self._permitted.pop(request.name, None)
         self._delete_row(Bucket.AUTH_USERS, encode_name(request.name))
@@ -435,7 +432,6 @@ class AuthStore:
         user.password = password
         self._save_user(user)
         self._increment_revision()
-        self._password_revisions[request.name] = self.revision
         self.tokens.invalidate_user(request.name)
         self._report_withdrawal()
         return pb.AuthUserChangePasswordResponse()

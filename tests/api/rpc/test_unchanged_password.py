@@ -3,6 +3,7 @@
 from itertools import count
 from unittest.mock import Mock
 
+import bcrypt
 import pytest
 
 from etcdpy.api.rpc.grpc.errors import Code
@@ -124,9 +125,26 @@ def test_a_change_between_the_comparison_and_its_entry_is_overwritten(cluster, m
     assert passwords.password_matches("old", cluster.stored())
 
 
-def test_only_a_comparison_that_root_has_requested_at_the_current_cost_is_made(cluster, monkeypatch):
+def test_each_new_hash_ends_the_jwts_and_only_another_password_changes_the_origin():
+    """Both depend only on the stored hash, so they hold after a restart and a snapshot."""
+    hashes = [passwords.hash_password(b"old", 4)]
+    for cost in (4, 5, 4):
+        hashes.append(passwords.hash_password(b"old", cost, hashes[-1]))
+    assert all(passwords.password_matches("old", stored) for stored in hashes)
+    assert len(set(map(passwords.password_id, hashes))) == len(hashes)
+    (origin,) = set(map(passwords.origin_of, hashes))
+    changed = passwords.hash_password(b"new", 4, hashes[-1])
+    fixed_salt = bcrypt.hashpw(b"new", hashes[0][:29])
+    assert origin not in map(passwords.origin_of, (changed, fixed_salt))
+
+
+def test_only_a_comparison_that_root_has_requested_at_an_affordable_cost_is_made(cluster, monkeypatch):
     """Its duration would test a guess for anyone, and a high cost could keep root from resetting a hash."""
-    cluster.finish(cluster.send(cluster.first, name="bob", **hashed("old", 5)))
+    cluster.finish(
+        cluster.send(
+            cluster.first, name="bob", hashedPassword=passwords.encode_hash(passwords.dummy_hash(31))
+        )
+    )
     compare = Mock()
     monkeypatch.setattr(passwords, "password_matches", compare)
     calls = [cluster.send(cluster.first, user="bob", password="old")]

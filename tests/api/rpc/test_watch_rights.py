@@ -17,7 +17,7 @@ from etcdpy.proto import election_pb2, lock_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.server.base.scheduler import Scheduler
-from etcdpy.state.auth import AuthStore
+from etcdpy.state.auth import AuthStore, passwords
 from etcdpy.state.auth.errors import InvalidAuthToken
 from etcdpy.state.auth.jwt_tokens import JwtTokens, Keys
 from etcdpy.state.auth.tokens import SimpleTokens
@@ -309,7 +309,8 @@ def test_a_new_password_ends_the_watches_of_the_old_one(login, in_snapshot):
 
 
 def keep_password(scene):
-    scene.auth.user_change_password(pb.AuthUserChangePasswordRequest(name="alice", hashedPassword="eA=="))
+    hashed = passwords.encode_hash(b"$2a$04$" + passwords.origin_of(scene.auth.stored_password("alice")))
+    scene.auth.user_change_password(pb.AuthUserChangePasswordRequest(name="alice", hashedPassword=hashed))
 
 
 def grant_again(scene):

@@ -223,7 +223,7 @@ class MemberView(RoutedMember, Protocol):
     def hash_password(
         self, password: str, done: Hashed, caller: Caller, find_old: Callable[[], bytes]
     ) -> None:
-        """Hash a password for a proposal, unless `find_old` returns its hash. Raises PasswordTooLong."""
+        """Hash a password for a proposal. `find_old` returns the stored hash. Raises PasswordTooLong."""
 
     def open_snapshot(self, done: Callable[[SnapshotReader | None, Exception | None], None]) -> None:
         """Create a snapshot of all applied entries.
