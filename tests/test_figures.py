@@ -49,7 +49,7 @@ def document(tmp_path, result):
     return path
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_tables_have_medians_and_what_follows_from_them(result):
     sections = page.sections(result)
     assert sections["rates"].splitlines()[2:] == [
@@ -64,7 +64,7 @@ def test_tables_have_medians_and_what_follows_from_them(result):
     ]
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_ratio_compares_rates_of_the_same_round(result):
     for one, etcd, etcdpy in zip(result["rounds"], (1000, 2000, 4000), (4000, 3000, 6000), strict=True):
         one["samples"] = samples(PUT, REFERENCE, etcd, 1, {HALF: 1}) + samples(
@@ -73,7 +73,7 @@ def test_ratio_compares_rates_of_the_same_round(result):
     assert f"| {PUT} | 4,000 | 6,000 | 1.50 (1.50-4.00) |" in page.sections(result)["rates"]
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_case_that_failed_in_most_rounds_is_left_out_and_reported(result):
     for one in result["rounds"][:2]:
         del one["samples"][0]
@@ -82,7 +82,7 @@ def test_case_that_failed_in_most_rounds_is_left_out_and_reported(result):
     assert "Failed runs: 2." in page.sections(result)["run"]
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_page_is_written_from_a_saved_result(result, document, tmp_path):
     saved = tmp_path / "result.json"
     saved.write_text(json.dumps(result))
@@ -105,7 +105,7 @@ def test_manual_shows_the_recorded_rates(tmp_path):
     assert copy.read_text() == command.PAGE.read_text()
 
 
-@pytest.mark.explore
+@pytest.mark.release
 @pytest.mark.parametrize("mark", ["<!-- figures: rates -->", "<!-- end -->"])
 def test_page_without_a_mark_is_not_changed(result, document, mark):
     text = document.read_text().replace(mark, "", 1)
@@ -115,7 +115,7 @@ def test_page_without_a_mark_is_not_changed(result, document, mark):
     assert document.read_text() == text
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_server_that_does_not_start_is_recorded_as_an_error(tmp_path):
     broken = Kind("broken", ("sh", "-c", "echo no disk >&2; exit 1"))
     current = Round({REFERENCE: broken, CANDIDATE: broken}, 0.1, str(tmp_path), lambda text: None)
@@ -123,7 +123,7 @@ def test_server_that_does_not_start_is_recorded_as_an_error(tmp_path):
     assert (current.samples, current.errors) == ([], ["one: m1 has ended:\nno disk"])
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_better_figures_count_for_a_server_that_has_run_in_two_ways(result):
     for one in result["rounds"]:
         one["samples"] += [
@@ -134,6 +134,6 @@ def test_better_figures_count_for_a_server_that_has_run_in_two_ways(result):
     assert (best.rate, best.cpu_us, get.p99_at_half(REFERENCE)) == (1100, 60, 0.5)
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_each_setup_has_a_title():
     assert [setup.name for setup in setups.SETUPS] == list(page.TITLES)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from tests.api.rpc.listening import GrpcPeer
     from tests.attacks.harness import AttackedServer
 
-pytestmark = pytest.mark.explore
+pytestmark = pytest.mark.release
 
 
 RANGE = "/etcdserverpb.KV/Range"
@@ -76,6 +76,7 @@ def rapid_resets(count: int) -> bytes:
     )
 
 
+@pytest.mark.explore
 @pytest.mark.parametrize(
     "frames",
     [
@@ -92,6 +93,7 @@ def test_floods_of_frames(under_attack: AttackedServer, frames: Callable[[], byt
     flood(under_attack, frames())
 
 
+@pytest.mark.explore
 def test_compressed_messages_with_huge_content(under_attack: AttackedServer) -> None:
     """Each megabyte is decompressed to a gigabyte."""
     # Cancelling an unknown watch has no effect. The padding is an unknown field, which is ignored.

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.explore
+pytestmark = pytest.mark.release
 
 
 PUT = "/etcdserverpb.KV/Put"
@@ -80,6 +80,7 @@ def test_incomplete_requests(under_attack: AttackedServer) -> None:
     attack_by_many(under_attack, b"".join(data))
 
 
+@pytest.mark.explore
 def test_streams_with_long_tokens(under_attack: AttackedServer) -> None:
     """The server keeps the metadata as long as the stream is open."""
     # Outside latin-1 a character takes up to four bytes in memory.
@@ -105,6 +106,7 @@ def test_unread_responses(under_attack: AttackedServer) -> None:
     attack_by_many(under_attack, data, window=0)
 
 
+@pytest.mark.explore
 def test_unread_watch_events(under_attack: AttackedServer) -> None:
     create = pack_message(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"w")).SerializeToString())
 
@@ -120,6 +122,7 @@ def test_unread_watch_events(under_attack: AttackedServer) -> None:
     run(attack)
 
 
+@pytest.mark.explore
 def test_new_connections_replace_idle_ones(candidate: Kind, tmp_path: Path) -> None:
     """The idle connections use all file descriptors. Other clients must still be able to connect."""
     hello = client_hello()

@@ -78,7 +78,6 @@ def test_a_member_without_memory_stops(server: Server, value_bytes: int) -> None
         assert {b"0", *acknowledged} <= {kv.key for kv in stored.kvs}
 
 
-@pytest.mark.explore
 def test_a_request_that_is_too_large_for_the_memory_fails_alone(server: Server) -> None:
     with Client(server.endpoint) as client:
         client.call(pb.PutRequest(key=b"before"))

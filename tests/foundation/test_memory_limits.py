@@ -188,7 +188,7 @@ print(memory.own_bytes() - before, RECEIVING_DIVISOR)
 """
 
 
-@pytest.mark.explore
+@pytest.mark.release
 @pytest.mark.patches
 @pytest.mark.skipif(sys.platform != "linux" or platform.libc_ver()[0] != "glibc", reason="needs glibc")
 @pytest.mark.parametrize(("memory_mib", "is_small"), [(128, True), (1024, False)])

@@ -174,7 +174,7 @@ async def test_reset_calls_count_against_the_limit_of_streams_until_their_work_e
         await wait_until(lambda: not listeners.port.request_bytes)
 
 
-@pytest.mark.explore
+@pytest.mark.release
 @on_both_loops
 async def test_streams_above_the_limit_are_refused_and_streams_need_little_memory(tmp_path: Path) -> None:
     streams_max, extra = 12_000, 300

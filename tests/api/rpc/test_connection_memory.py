@@ -91,7 +91,7 @@ def insecure() -> ssl.SSLContext:
     return context
 
 
-@pytest.mark.explore
+@pytest.mark.release
 @pytest.mark.parametrize("load", HTTP2_LOADS)
 def test_count_of_http2_covers_the_allocated_memory(load: str) -> None:
     server = Server()
@@ -217,7 +217,7 @@ def test_requests_of_strangers_leave_room_for_those_of_a_user() -> None:
     assert open_calls(connect(server, 40).connection) < 40
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_long_timeouts_and_versions_are_not_cached() -> None:
     router = Server().port.router
     with allocations() as allocated:

@@ -404,7 +404,7 @@ def large_and_small(size: int) -> Router:
     return Router(NoMember(), methods)  # type: ignore[arg-type]  # has all that the router needs
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_large_response_is_queued_once_and_does_not_block_others() -> None:
     size = 100 * MIB
     client = MemoryClient(large_and_small(size))
@@ -419,7 +419,7 @@ def test_large_response_is_queued_once_and_does_not_block_others() -> None:
     assert peak < 2.3 * size
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_queued_large_response_is_not_copied() -> None:
     size = 100 * MIB
     client = MemoryClient(large_and_small(size))
@@ -557,7 +557,7 @@ def test_window_of_a_paused_call_stays_closed(service: Service) -> None:
     assert not client.engine.closed
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_paused_call_decompresses_nothing(service: Service) -> None:
     client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start))
     client.open(("grpc-encoding", "gzip"))

@@ -230,7 +230,7 @@ def test_the_size_limit_counts_repeated_names_and_linked_files(tmp_path, monkeyp
         read_key_file(str(tmp_path), "dir")
 
 
-@pytest.mark.explore
+@pytest.mark.release
 @pytest.mark.parametrize("form", ["dump", "dir"])
 def test_a_small_file_needs_little_memory(form, tmp_path):
     (tmp_path / "small").write_text("keys: {a: b}")

@@ -236,7 +236,7 @@ def test_number_of_table_size_updates_is_limited() -> None:
     )
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_header_bombs_use_little_memory() -> None:
     client = Client()
     block = bomb(3000, 13_000)
@@ -488,7 +488,7 @@ def test_size_of_each_write_is_limited() -> None:
     assert client.engine.sender.queued_bytes == client.engine.open_streams == 0
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_large_response_is_not_copied_and_does_not_block_others() -> None:
     client = Client()
     client.send(settings((4, 2**31 - 1)), window_update(0, 2**31 - 1 - 65_535))
@@ -620,7 +620,7 @@ def test_keepalive_closes_the_connection_of_a_silent_client() -> None:
 # Memory of one connection
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_open_requests_need_little_memory() -> None:
     client = Client(Limits(streams_max=2000))
     tracemalloc.start()
@@ -635,7 +635,7 @@ def test_open_requests_need_little_memory() -> None:
     assert memory / 2000 < 1024
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_only_incomplete_frames_are_buffered() -> None:
     client = Client()
     client.send(request(1))
@@ -663,7 +663,7 @@ def test_reset_streams_leave_nothing_behind_while_the_connection_window_is_close
     assert len(client.engine.sender._ready) <= 3
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_memory_for_closed_streams_is_limited() -> None:
     client = Client()
     tracemalloc.start()

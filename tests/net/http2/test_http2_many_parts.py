@@ -73,7 +73,7 @@ def test_chunks_contain_all_parts(sizes: list[int]) -> None:
     assert len(chunks) <= sum(sizes) // CHUNK_BYTES * 2 + 2
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_queued_parts_are_counted_and_not_copied() -> None:
     client = client_with_large_windows(stream_window=0)
     tracemalloc.start()

@@ -232,7 +232,7 @@ def test_errors_of_the_store_and_of_the_reader_pass_through_encryption(keys, con
         history.base(6, content=content)
 
 
-@pytest.mark.explore
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("keys", "block"), [(ENCRYPTED, NOISE), ({}, bytes(1 << 20))], ids=["noise", "zeros"]
 )

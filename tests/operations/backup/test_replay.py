@@ -225,7 +225,7 @@ def test_deleted_keys_do_not_wait_while_ranges_pass_over_them(state, monkeypatch
     assert removals_during(state, [[("put", pb.PutRequest(key=b"queue/%d" % n)), delete] for n in range(150)])
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_large_values_are_copied_in_small_pages(state):
     puts = [("put", pb.PutRequest(key=b"%d" % number, value=bytes(100_000))) for number in range(200)]
     apply_entries(state, entries_of(*puts))

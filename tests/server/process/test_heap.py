@@ -29,7 +29,6 @@ print(own_bytes() - start)
 """
 
 
-@pytest.mark.explore
 @pytest.mark.parametrize(
     ("checks_in_use", "checks_after", "is_returned"),
     [

@@ -193,7 +193,7 @@ def test_sorter_returns_all_rows_in_order(tmp_path, order):
         assert [row for piece in sorter.pieces() for row in piece] == sorted(rows)
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_sorter_keeps_few_rows_in_memory(tmp_path):
     rng = random.Random(1)
     tracemalloc.start()

@@ -142,7 +142,7 @@ def test_hash_job_ignores_later_writes(history: Disk) -> None:
     assert not history.store.compactor.is_held
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_a_step_of_a_hash_reads_few_large_records(disk: Disk) -> None:
     for number in range(160):
         disk.put(b"%d" % number, bytes(PAGE_BYTES // 16))

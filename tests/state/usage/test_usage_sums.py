@@ -56,7 +56,7 @@ def test_the_largest_prefixes_have_exact_sums_and_follow_their_parents(seed):
         path[row.depth :] = [row.prefix]
 
 
-@pytest.mark.explore
+@pytest.mark.release
 def test_memory_does_not_grow_with_prefixes_or_long_keys():
     sums = UsageSums(request())
     tracemalloc.start()

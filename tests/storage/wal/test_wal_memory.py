@@ -18,7 +18,7 @@ pytestmark = pytest.mark.land
 SEGMENT_BYTES = 8 << 20
 
 
-@pytest.mark.explore
+@pytest.mark.release
 @pytest.mark.parametrize("damage", ["none", "torn", "hole", "length"])
 def test_recovery_holds_no_whole_segment_in_memory(tmp_path, damage):
     files = RealFiles(unsafe_no_fsync=True)
