@@ -16,6 +16,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+          fetch-depth: 0 # the rolling upgrade reads the previous release from the history
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version

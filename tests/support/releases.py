@@ -5,6 +5,7 @@ old one, and `ours` is etcdpy.
 """
 
 import io
+import os
 import subprocess
 import sys
 import tarfile
@@ -30,6 +31,8 @@ OURS = "ours"
 OLD = "3.5.1"
 OUR_RELEASE = "3.7"
 ROOT = Path(__file__).parents[2]
+# `.ci/run` tests a copy of the tree without its history, and names the original here.
+REPOSITORY = os.environ.get("ETCDPY_REPOSITORY", ROOT)
 # The folders with the stored data of etcdpy's releases, oldest first. Each is named after its commit.
 RELEASES = sorted(
     (path.parent for path in ROOT.glob("tests/releases/*/version.txt")),
@@ -86,11 +89,11 @@ def _kind(release: str) -> Kind:
 
 def extracted(release: str, directory: Path) -> Kind:
     """Return the server of a release, from the sources in the history of the repository."""
-    archive = subprocess.run(
-        [installed_program("git"), "archive", release, "etcdpy"], cwd=ROOT, capture_output=True, check=False
-    )
+    command = [installed_program("git"), "archive", release, "etcdpy"]
+    archive = subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=False)
     if archive.returncode:
-        pytest.skip(f"the repository has no commit {release}")
+        give_up = pytest.fail if "ETCDPY_REPOSITORY" in os.environ else pytest.skip
+        give_up(f"commit {release} is needed from the history of {REPOSITORY}: {archive.stderr.decode()}")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
         for entry in filter(tarfile.TarInfo.isfile, tar):
             (directory / entry.name).parent.mkdir(parents=True, exist_ok=True)
