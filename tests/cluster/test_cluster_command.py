@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 SECONDS_MAX = 30
 
@@ -75,6 +75,7 @@ def joining_member(directory: Path, initial_cluster: str, name: str, peer: Url) 
     )
 
 
+@pytest.mark.release
 def test_member_that_was_not_added_cannot_join(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with cluster(tmp_path) as servers:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 KEYS = 40

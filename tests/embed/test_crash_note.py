@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 CHECKING = "checking the whole database"
 

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 PAGE_BYTES = 4096
 
@@ -54,6 +54,7 @@ def test_database_without_a_log_is_refused(directory: Path) -> None:
         run_member(directory, 1)
 
 
+@pytest.mark.release
 def test_failed_rebuild_says_to_put_the_database_back(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     run_member(directory, 30, snapshot_count=10)
@@ -65,6 +66,7 @@ def test_failed_rebuild_says_to_put_the_database_back(tmp_path: Path) -> None:
     run_member(directory, 1)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_moved", [True, False])
 def test_a_damaged_log_says_to_put_a_moved_database_back(
     candidate: Kind, tmp_path: Path, is_moved: bool
@@ -85,6 +87,7 @@ def test_a_damaged_log_says_to_put_a_moved_database_back(
     assert ("If there is a --backup-url" if is_moved else f"Add {archive} as") in str(refused.value)
 
 
+@pytest.mark.release
 def test_a_restored_log_with_an_undecodable_entry_is_closed(tmp_path: Path) -> None:
     config = Config.for_test(tmp_path)
     where = layout(config)
@@ -111,6 +114,7 @@ def test_a_refused_start_leaves_no_file_open(directory: Path, tmp_path: Path, pa
     run_member(tmp_path / "other", 1, token="another")
 
 
+@pytest.mark.release
 def test_shorter_log_of_another_member_is_refused(directory: Path, tmp_path: Path) -> None:
     run_member(tmp_path / "other", 2)
     shutil.rmtree(directory / "member" / "wal")
@@ -119,6 +123,7 @@ def test_shorter_log_of_another_member_is_refused(directory: Path, tmp_path: Pat
         run_member(directory, 1)
 
 
+@pytest.mark.release
 def test_database_and_log_of_different_times_are_refused_as_by_etcd(
     reference: Kind, candidate: Kind, tmp_path: Path
 ) -> None:
@@ -176,6 +181,7 @@ def test_longer_log_of_another_cluster_is_refused(directory: Path, tmp_path: Pat
     run_member(directory, 1)
 
 
+@pytest.mark.release
 def test_file_that_is_not_a_database_is_refused(directory: Path) -> None:
     (directory / "member" / "snap" / "db").write_bytes(b"garbage!" * 5000)
     with pytest.raises(
@@ -184,6 +190,7 @@ def test_file_that_is_not_a_database_is_refused(directory: Path) -> None:
         run_member(directory, 1)
 
 
+@pytest.mark.release
 def test_a_single_member_is_advised_to_recover(directory: Path) -> None:
     (directory / "member" / "snap" / "db").write_bytes(b"garbage!" * 5000)
     advice = f"`etcdpyutl recover {directory} --data-dir={directory} --in-place`.*disaster-recovery.md"
@@ -192,6 +199,7 @@ def test_a_single_member_is_advised_to_recover(directory: Path) -> None:
     assert "add it again" not in str(refused.value)
 
 
+@pytest.mark.release
 def test_the_advice_names_a_separate_log(tmp_path: Path) -> None:
     data, log = tmp_path / "data", tmp_path / "log"
     serve(data, wal_dir=log)
@@ -200,6 +208,7 @@ def test_the_advice_names_a_separate_log(tmp_path: Path) -> None:
         serve(data, wal_dir=log)
 
 
+@pytest.mark.release
 def test_a_learner_is_not_told_that_it_has_the_last_copy(tmp_path: Path) -> None:
     config = replace(Config.for_test(tmp_path), auto_maintenance=False)
     where = layout(config)
@@ -210,12 +219,14 @@ def test_a_learner_is_not_told_that_it_has_the_last_copy(tmp_path: Path) -> None
         asyncio.run(embed.start(config, Logger.silent()))
 
 
+@pytest.mark.release
 def test_the_advice_has_conditions_if_the_size_of_the_cluster_is_unknown(directory: Path) -> None:
     shutil.rmtree(directory / "member" / "wal")
     with pytest.raises(DataDirectoryError, match=r"has other voting.*add it again.*the only one.*recover"):
         run_member(directory, 1)
 
 
+@pytest.mark.release
 def test_a_start_that_cannot_decode_a_row_logs_the_way_out(candidate: Kind, tmp_path: Path) -> None:
     with Server(candidate, tmp_path) as server:
         server.stop()
@@ -233,6 +244,7 @@ def test_truncated_database_is_refused(directory: Path) -> None:
         run_member(directory, 1)
 
 
+@pytest.mark.release
 def test_database_with_empty_pages_is_refused(directory: Path) -> None:
     database = directory / "member" / "snap" / "db"
     size = database.stat().st_size

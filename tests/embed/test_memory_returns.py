@@ -26,7 +26,7 @@ from tests.support.waiting import SECONDS_MAX, eventually
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 # What a member keeps, up to a limit: the raft log, the v2 history, tokens, hashes, parsed headers and the

@@ -32,7 +32,6 @@ def is_accepting(port):
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(("password", "answer"), [("", b'"revision":"1"'), ("secret", b"user name is empty")])
 def test_members_start_in_order_and_an_early_request_waits(tmp_path, password, answer):
     first, second = configurations(tmp_path, 2, unsafe_no_fsync=True, bcrypt_cost=4)

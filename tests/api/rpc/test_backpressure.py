@@ -104,7 +104,6 @@ async def read_events(peer, stream_id, count):
 # Reads.
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("path", LISTS)
 @pytest.mark.usefixtures("_disk")
 @run_async
@@ -131,7 +130,6 @@ def test_connection_with_a_backlog_starts_no_read_although_there_is_memory():
     assert other.admits(Need.READ, READ_BYTES)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("path", [RANGE, RANGE_STREAM])
 @pytest.mark.usefixtures("_disk")
 @run_async
@@ -145,7 +143,6 @@ async def test_client_may_read_its_last_list_first(tmp_path, path):
         assert scene.peak < LIMIT // 2
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("_disk")
 @run_async
 async def test_small_calls_and_other_clients_pass_waiting_lists(tmp_path):
@@ -166,7 +163,6 @@ async def test_small_calls_and_other_clients_pass_waiting_lists(tmp_path):
         assert scene.peak < LIMIT // 2
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("_disk")
 @run_async
 async def test_lists_of_a_client_that_has_gone_are_not_read(tmp_path):
@@ -193,7 +189,6 @@ async def test_readers_of_one_large_value_share_it(tmp_path):
         assert scene.port.response_bytes < 2 * MIB
 
 
-@pytest.mark.release
 @run_async
 async def test_sorted_lists_whose_indexes_take_all_memory_do_not_wait_for_themselves(tmp_path):
     async with small_port(tmp_path, response_bytes_total_max=256 * KIB) as scene:
@@ -210,7 +205,6 @@ async def test_sorted_lists_whose_indexes_take_all_memory_do_not_wait_for_themse
         assert [len(one.fields["kvs"]) for one in await pages] == [KEYS + 1500] * 2
 
 
-@pytest.mark.release
 @run_async
 async def test_one_list_at_a_time_sorts_while_memory_is_short(tmp_path):
     async with small_port(tmp_path) as scene:
@@ -523,7 +517,6 @@ async def test_lists_of_the_gateway_use_the_same_memory(tmp_path, path):
         assert LIMIT // 8 < scene.peak < LIMIT * 5 // 8
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("path", ["range", "txn"])
 @pytest.mark.usefixtures("_disk")
 @run_async

@@ -146,7 +146,6 @@ async def test_status_says_why_a_response_has_ended(tmp_path, path, request_, te
         assert (await read_rest(peer, stream_id)).status == (Code.OUT_OF_RANGE, text)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("agent", ["grpc-go/1.80.0", "grpc-java-netty/1.70.0"])
 @run_async
 async def test_client_of_an_applied_txn_learns_that_it_was_applied(tmp_path, agent):

@@ -109,7 +109,6 @@ def decode(response: Any) -> Any:
     return response if isinstance(response, type) else pb.TxnResponse.FromString(response.SerializeToString())
 
 
-@pytest.mark.release
 @pytest.mark.patches
 @pytest.mark.usefixtures("small_responses")
 @settings(
@@ -178,7 +177,6 @@ def holds_for_each_key(kvs: list[KeyValue], compare: pb.Compare) -> bool:
     return all(value > wanted if compare.result == pb.Compare.GREATER else value < wanted for value in found)
 
 
-@pytest.mark.release
 @settings(
     max_examples=examples(300), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
@@ -213,7 +211,6 @@ def test_followers_do_not_read_the_ranges_of_a_txn(stores: tuple[Store, ModelSto
     assert store.get(b"a") is None
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("compares", [1, 100])
 def test_many_compares_share_one_read(stores: tuple[Store, ModelStore], compares: int) -> None:
     store, _ = stores
@@ -261,7 +258,6 @@ async def test_large_response_equals_small_one() -> None:
     assert response == expected
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("transport")
 @run_async
 async def test_range_compares_use_the_state_at_their_start() -> None:

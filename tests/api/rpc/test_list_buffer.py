@@ -46,7 +46,6 @@ async def large_list(tmp_path, budget=BUDGET):
         yield scene
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("path", [RANGE, TXN])
 @run_async
 async def test_list_that_fits_needs_the_store_no_more_and_is_no_backlog(tmp_path, path):
@@ -67,7 +66,6 @@ async def test_list_that_fits_needs_the_store_no_more_and_is_no_backlog(tmp_path
         assert expected in response.messages[0]
 
 
-@pytest.mark.release
 @run_async
 async def test_unread_lists_cause_no_memory_pressure_and_are_freed_when_cancelled(tmp_path):
     async with large_list(tmp_path) as scene:
@@ -111,7 +109,6 @@ async def test_damage_at_the_end_fails_the_list_before_it_begins(tmp_path):
         assert not response.data
 
 
-@pytest.mark.release
 @run_async
 async def test_gateway_converts_a_buffered_list(tmp_path):
     async with large_list(tmp_path) as scene:

@@ -62,7 +62,6 @@ async def test_cached_list_is_correct_after_each_change() -> None:
     assert member.state.store.range_cache.is_used
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("transport")
 @run_async
 async def test_cached_list_is_only_used_for_equal_requests() -> None:

@@ -60,7 +60,6 @@ def write_modest_keys(member):
         member.write(b"s%03d" % number)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("path", [RANGE, RANGE_STREAM, TXN])
 @run_async
 async def test_modest_reads_pass_the_lists_of_their_connection(tmp_path, path):

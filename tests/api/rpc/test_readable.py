@@ -144,7 +144,6 @@ def unfinished(read, wait, has_auth=True):
             scene.member.state.backend.abandon()  # hundreds of open files would use up the address space
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("change", ["enable_auth", "revoke_permission", "delete_user"])
 @each_read_and_wait
 def test_a_read_shows_nothing_that_was_written_after_its_permission_ended(read, wait, change):
@@ -156,7 +155,6 @@ def test_a_read_shows_nothing_that_was_written_after_its_permission_ended(read, 
         assert SECRET not in b"".join(scene.call.sent)
 
 
-@pytest.mark.release
 @each_read_and_wait
 def test_a_read_fails_once_one_of_its_keys_is_known_to_be_damaged(read, wait):
     for scene in unfinished(read, wait):
@@ -177,7 +175,6 @@ def test_a_write_makes_only_the_new_value_of_a_damaged_key_readable(read):
         assert (scene.call.error, b"new" in b"".join(scene.call.sent)) == (None, True)
 
 
-@pytest.mark.release
 @each_read_and_wait
 def test_a_read_is_served_while_other_accounts_change(read, wait):
     for scene in unfinished(read, wait):

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 SECONDS_MAX = 30.0
 
@@ -67,6 +67,7 @@ def test_systemd_is_notified_when_clients_are_served(kind: Kind, tmp_path: Path,
             assert line_with(process, "successfully notified init daemon")
 
 
+@pytest.mark.release
 def test_member_runs_although_the_notification_fails(kind: Kind, tmp_path: Path) -> None:
     with running(kind, tmp_path, str(tmp_path / "none")) as (process, url):
         assert '"level":"error"' in line_with(process, "failed to notify systemd for readiness")

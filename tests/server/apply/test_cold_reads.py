@@ -25,7 +25,7 @@ from tests.state.mvcc_watch.conftest import RecordingSink
 from tests.support.client import Client
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.release, pytest.mark.skipif(sys.platform != "linux", reason="uses the page cache")]
+pytestmark = [pytest.mark.land, pytest.mark.skipif(sys.platform != "linux", reason="uses the page cache")]
 
 PODS, LEASE = 300, 7
 SOME_KEYS = [b"pods/%03d" % number for number in range(0, PODS, 3)]
@@ -95,6 +95,7 @@ REQUESTS = {
 }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", REQUESTS)
 def test_the_event_loop_has_hardly_any_of_the_page_faults(tmp_path, monkeypatch, name):
     async def scenario():
@@ -108,6 +109,7 @@ def test_the_event_loop_has_hardly_any_of_the_page_faults(tmp_path, monkeypatch,
     check_faults(*asyncio.run(scenario()))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", ["puts", "delete", "revoke"])
 def test_entries_fetch_the_previous_values_for_watchers(tmp_path, monkeypatch, name):
     requests = {
@@ -129,6 +131,7 @@ def test_entries_fetch_the_previous_values_for_watchers(tmp_path, monkeypatch, n
     check_faults(*asyncio.run(scenario()))
 
 
+@pytest.mark.release
 def test_odd_requests_are_answered_as_with_a_warm_file(tmp_path, monkeypatch):
     most = (1 << 63) - 1
     reads = [
@@ -156,6 +159,7 @@ def test_odd_requests_are_answered_as_with_a_warm_file(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
+@pytest.mark.release
 @pytest.mark.patches
 def test_a_large_entry_is_fetched_in_parts(tmp_path, monkeypatch):
     async def scenario():
@@ -171,6 +175,7 @@ def test_a_large_entry_is_fetched_in_parts(tmp_path, monkeypatch):
     check_faults(*asyncio.run(scenario()))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("fields", [{"keys_only": True}, {"limit": 1}], ids=["scan", "count"])
 def test_the_index_of_a_list_is_fetched(tmp_path, monkeypatch, fields):
     async def scenario():
@@ -183,6 +188,7 @@ def test_the_index_of_a_list_is_fetched(tmp_path, monkeypatch, fields):
     check_faults(*asyncio.run(scenario()))
 
 
+@pytest.mark.release
 @pytest.mark.patches
 def test_the_scrubber_reads_from_the_disk_in_another_thread(tmp_path, monkeypatch):
     """It checks the pages without a mapping, which causes no page faults."""
@@ -214,6 +220,7 @@ def test_the_scrubber_reads_from_the_disk_in_another_thread(tmp_path, monkeypatc
         check_faults(before, after, 10)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("digests_max", [0, 10_000])
 @pytest.mark.patches
 def test_a_compaction_fetches_each_record_again_before_it_removes_it(tmp_path, monkeypatch, digests_max):
@@ -274,6 +281,7 @@ def test_the_response_to_a_write_waits_for_no_fetch(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
+@pytest.mark.release
 @pytest.mark.patches
 def test_entries_and_reads_keep_their_order_while_a_fetch_is_slow(tmp_path, monkeypatch):
     def slow_for_the_first(data, *arguments):
@@ -304,6 +312,7 @@ def test_entries_and_reads_keep_their_order_while_a_fetch_is_slow(tmp_path, monk
     asyncio.run(scenario())
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("fault", ["hangs", "fails"])
 @pytest.mark.patches
 def test_requests_succeed_without_their_fetches(tmp_path, monkeypatch, fault):
@@ -332,6 +341,7 @@ def test_requests_succeed_without_their_fetches(tmp_path, monkeypatch, fault):
     asyncio.run(scenario())
 
 
+@pytest.mark.release
 def test_the_event_loop_finds_the_damage_that_a_fetch_has_met(tmp_path, monkeypatch):
     async def scenario():
         async with cold_member(tmp_path, monkeypatch) as (server, client):
