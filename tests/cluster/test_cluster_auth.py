@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from etcdpy import embed
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 SMALL_LOG = ("--snapshot-count=100", "--snapshot-catchup-entries=20", "--strict-reconfig-check=false")
@@ -92,6 +92,7 @@ def test_tokens_are_valid_on_all_members_immediately(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.release
 def test_token_with_a_future_index_is_refused(tmp_path: Path) -> None:
     """Any client can forge one. Its call must not wait forever or delay other calls."""
 
@@ -111,6 +112,7 @@ def test_token_with_a_future_index_is_refused(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.release
 def test_lagging_member_receives_users_with_the_snapshot(tmp_path: Path) -> None:
     def fill(root: Client) -> str:
         make_root(root)
@@ -149,6 +151,7 @@ def test_lagging_member_receives_users_with_the_snapshot(tmp_path: Path) -> None
     run(scenario())
 
 
+@pytest.mark.release
 def test_leases_expire_while_auth_is_enabled(tmp_path: Path) -> None:
     """The revocation is proposed by the member itself, without a user's request."""
 
@@ -180,6 +183,7 @@ def test_leases_expire_while_auth_is_enabled(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.release
 def test_auth_is_enforced_by_a_new_member_and_after_force_new_cluster(
     candidate: Kind, tmp_path: Path
 ) -> None:
@@ -214,6 +218,7 @@ def test_auth_is_enforced_by_a_new_member_and_after_force_new_cluster(
         members.members = [newcomer]
 
 
+@pytest.mark.release
 def test_restart_keeps_users_and_signed_tokens_but_not_simple_tokens(candidate: Kind, tmp_path: Path) -> None:
     """Signed tokens are valid until users or roles change. The quota alarm needs no user."""
     secret = tmp_path / "secret"

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from etcdpy.config.sources import DeferredLog
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 PREFIX = b"/_etcd/registry/%b"
@@ -81,6 +81,7 @@ def test_members_find_each_other_by_a_token(registry: Server, tmp_path: Path) ->
     run(scenario())
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("size", "text"),
     [
@@ -106,6 +107,7 @@ def test_invalid_cluster_size_in_the_registry_is_refused(
     run(scenario())
 
 
+@pytest.mark.release
 def test_v2_discovery_is_refused_for_new_members_only(tmp_path: Path) -> None:
     old = ["--discovery=http://127.0.0.1:9/token", "--discovery-proxy=http://127.0.0.1:9"]
     ports = ["--listen-client-urls=http://127.0.0.1:0", "--listen-peer-urls=http://127.0.0.1:0"]
@@ -126,6 +128,7 @@ def test_v2_discovery_is_refused_for_new_members_only(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.release
 def test_invalid_registration_of_another_member_is_refused(registry: Server, tmp_path: Path) -> None:
     write(registry, b"lines", b"2")
     with Client(registry.endpoint) as client:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 DEADLINE_S = 60.0
@@ -36,6 +36,7 @@ async def change(server: embed.Server, request: pb.MemberAddRequest | pb.MemberP
     return await completed
 
 
+@pytest.mark.release
 def test_refused_changes_stay_refused_after_a_restart(tmp_path: Path) -> None:
     async def scenario() -> None:
         config = Config.for_test(tmp_path)
@@ -91,6 +92,7 @@ def test_learner_is_promoted_becomes_leader_and_is_removed(candidate: Kind, tmp_
             assert client.range(b"a").count == 1
 
 
+@pytest.mark.release
 def test_learner_that_missed_its_removal_ends(candidate: Kind, tmp_path: Path) -> None:
     """It gets no more entries and starts no election. It only notices that its streams are refused."""
     with MixedCluster(tmp_path, [candidate], ["--strict-reconfig-check=false"]) as cluster:
@@ -106,6 +108,7 @@ def test_learner_that_missed_its_removal_ends(candidate: Kind, tmp_path: Path) -
         assert "permanently removed from the cluster" in learner.log_path.read_text()
 
 
+@pytest.mark.release
 def test_changes_that_would_endanger_the_quorum_are_refused(candidate: Kind, tmp_path: Path) -> None:
     with MixedCluster(tmp_path, [candidate] * 3) as cluster:
         leader = cluster.leader()

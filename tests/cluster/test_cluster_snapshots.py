@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from etcdpy.server.core.state import State
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 SMALL_LOG = ("--snapshot-count=100", "--snapshot-catchup-entries=20", "--strict-reconfig-check=false")
@@ -63,6 +63,7 @@ def test_lagging_member_receives_a_snapshot_and_its_watches_miss_no_event(
     run(scenario())
 
 
+@pytest.mark.release
 def test_snapshot_that_arrives_during_a_flush_leaves_no_task_unfinished(tmp_path: Path) -> None:
     """The tasks that wait for the flush are a raft snapshot, Hash and Defragment."""
 
@@ -102,6 +103,7 @@ def test_snapshot_that_arrives_during_a_flush_leaves_no_task_unfinished(tmp_path
     run(scenario())
 
 
+@pytest.mark.release
 def test_entry_is_committed_after_each_snapshot(tmp_path: Path) -> None:
     """Members of etcd refuse proposals after a snapshot until they have applied an entry."""
 
@@ -144,6 +146,7 @@ async def upload_forever(target: embed.Server, sender: embed.Server) -> None:
         writer.transport.abort()
 
 
+@pytest.mark.release
 def test_endless_uploads_do_not_prevent_a_snapshot(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with cluster(tmp_path, snapshot_count=100, snapshot_catchup_entries=20) as servers:
@@ -177,6 +180,7 @@ def events_of(stream: WatchStream) -> list[bytes]:
     return [event.kv.value for response in stream.responses for event in response.events]
 
 
+@pytest.mark.release
 def test_saved_snapshot_is_installed_at_the_next_start(candidate: Kind, tmp_path: Path) -> None:
     with MixedCluster(tmp_path, [candidate] * 2, SMALL_LOG) as cluster:
         with Client(cluster.members[0].endpoint) as client:

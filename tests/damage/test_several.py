@@ -18,12 +18,11 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.cluster import ClusterMember
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 OFTEN = "--scrub-period=500ms"
 KEYS = (b"one", b"two", b"three")
-SLOW = pytest.mark.release
 
 
 @pytest.fixture
@@ -33,13 +32,14 @@ def three(tmp_path: Path) -> Iterator[SupervisedCluster]:
         yield cluster
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "faults",
     [
         ("record", "deleted"),
-        pytest.param(("record", "record"), marks=SLOW),
-        pytest.param(("deleted", "deleted"), marks=SLOW),
-        pytest.param(("truncated", "zeroed"), marks=SLOW),
+        ("record", "record"),
+        ("deleted", "deleted"),
+        ("truncated", "zeroed"),
     ],
     ids="-".join,
 )
@@ -67,7 +67,6 @@ def test_two_are_repaired_from_a_third_that_is_behind(
     assert not three.repair_log(healthy).exists()
 
 
-@SLOW
 def test_two_running_members_are_repaired(three: SupervisedCluster) -> None:
     damaged = [three.leader(), three.followers()[0]]
     values = [three.put(key) for key in KEYS]
@@ -79,7 +78,7 @@ def test_two_running_members_are_repaired(three: SupervisedCluster) -> None:
     assert not three.restarts
 
 
-@SLOW
+@pytest.mark.release
 def test_damaged_leader_sends_no_changed_record_to_a_follower(tmp_path: Path) -> None:
     """The follower needs a snapshot, and only reading that reveals the damage."""
     with SupervisedCluster(
@@ -95,6 +94,7 @@ def test_damaged_leader_sends_no_changed_record_to_a_follower(tmp_path: Path) ->
         assert cluster.values(behind) == cluster.acknowledged
 
 
+@pytest.mark.release
 def test_nothing_is_replaced_if_all_are_damaged(three: SupervisedCluster) -> None:
     values = [three.put(key) for key in KEYS]
     three.settle()
@@ -112,6 +112,7 @@ def test_nothing_is_replaced_if_all_are_damaged(three: SupervisedCluster) -> Non
     assert not three.restarts
 
 
+@pytest.mark.release
 def test_single_member_serves_what_is_intact_and_lets_the_damaged_key_go(tmp_path: Path) -> None:
     with SupervisedCluster(tmp_path, 1, OFTEN) as cluster:
         (member,) = cluster.members
@@ -134,7 +135,8 @@ def test_single_member_serves_what_is_intact_and_lets_the_damaged_key_go(tmp_pat
         assert not cluster.restarts
 
 
-@pytest.mark.parametrize("fault", ["truncated", pytest.param("zeroed", marks=SLOW)])
+@pytest.mark.release
+@pytest.mark.parametrize("fault", ["truncated", "zeroed"])
 def test_single_member_keeps_a_file_that_it_cannot_open(tmp_path: Path, fault: str) -> None:
     with SupervisedCluster(tmp_path, 1, "--snapshot-count=5") as cluster:
         (member,) = cluster.members

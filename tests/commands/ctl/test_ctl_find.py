@@ -28,7 +28,6 @@ def find(scene, *arguments, code=0):
     return [line.removeprefix(scene.prefix) for line in output.splitlines()]
 
 
-@pytest.mark.release
 def test_patterns(scene):
     scene.put({"db/host": "a.b\nport: 1", "db/port": "axb", "Ärger": "", b"\xff\n": b"\0\xfe"})
     assert find(scene, "port") == ["db/port"]

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from etcdpy.client.rpcs import BidirectionalRpc
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 SECONDS_MAX = 30.0
@@ -121,6 +121,7 @@ def run_in_background(
             alarm.cancel()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("ours_first", [True, False], ids=["ours-first", "etcdctl-first"])
 def test_lock_of_one_program_excludes_the_other(candidate: Kind, tmp_path: Path, ours_first: bool) -> None:
     first, second = (OURS, etcdctl()) if ours_first else (etcdctl(), OURS)
@@ -149,6 +150,7 @@ def watch_keys(server: Server, prefix: str, count: int) -> set[str]:
     return keys
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_ours", [True, False], ids=["ours", "etcdctl"])
 def test_lease_expires_while_the_server_is_down(candidate: Kind, tmp_path: Path, is_ours: bool) -> None:
     program = OURS if is_ours else etcdctl()
@@ -166,6 +168,7 @@ def test_lease_expires_while_the_server_is_down(candidate: Kind, tmp_path: Path,
             assert (renewal.wait(), holder.wait()) == (0, 1)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("flags", [(), ("--once",)], ids=["periodically", "once"])
 def test_lease_is_renewed_although_a_stream_ends_without_a_response(flags: tuple[str, ...]) -> None:
     streams = itertools.count()
@@ -181,6 +184,7 @@ def test_lease_is_renewed_although_a_stream_ends_without_a_response(flags: tuple
         assert renewal.read_line() == "lease 000000000000007b keepalived with TTL(60)"
 
 
+@pytest.mark.release
 def test_observer_prints_the_leaders_of_both_programs(candidate: Kind, tmp_path: Path) -> None:
     with (
         Server(candidate, tmp_path) as server,
@@ -210,6 +214,7 @@ def test_mirror_copies_existing_keys_and_changes(reference: Kind, candidate: Kin
             assert [events.read_line() for _ in range(3)] == ["PUT", "to/b", "2"]
 
 
+@pytest.mark.release
 def test_watch_continues_after_a_restart_of_the_server(candidate: Kind, tmp_path: Path) -> None:
     with Server(candidate, tmp_path) as server, run_in_background(OURS, server, "watch", "-i") as watch:
         run_ok(OURS, server, "put", "k", "1")
@@ -222,6 +227,7 @@ def test_watch_continues_after_a_restart_of_the_server(candidate: Kind, tmp_path
         assert [watch.read_line() for _ in range(3)] == ["PUT", "k", "2"]
 
 
+@pytest.mark.release
 def test_watch_resumes_with_the_rights_that_its_user_has_now(candidate: Kind, tmp_path: Path) -> None:
     with Server(candidate, tmp_path, ["--bcrypt-cost=4"]) as server:
         with Client(server.endpoint) as client:
@@ -243,6 +249,7 @@ def test_watch_resumes_with_the_rights_that_its_user_has_now(candidate: Kind, tm
             assert (watch.wait(), watch.read_line()) == (5, "")
 
 
+@pytest.mark.release
 def test_watch_without_events_continues_where_it_was_interrupted() -> None:
     start_revisions: list[int] = []
 
@@ -264,6 +271,7 @@ def test_watch_without_events_continues_where_it_was_interrupted() -> None:
     assert start_revisions[:3] == [0, 11, 21]
 
 
+@pytest.mark.release
 def test_progress_of_a_member_that_is_behind_does_not_repeat_events() -> None:
     """Otherwise `make-mirror` would write them twice, and `watch` would run its command twice."""
     start_revisions: list[int] = []
@@ -281,6 +289,7 @@ def test_progress_of_a_member_that_is_behind_does_not_repeat_events() -> None:
     assert start_revisions[:2] == [26, 26]
 
 
+@pytest.mark.release
 def test_member_add_prints_the_same_as_etcdctl(reference: Kind, tmp_path: Path) -> None:
     """Ids and the order of members depend on the time, so they are masked."""
     outputs: list[list[str]] = []
@@ -297,6 +306,7 @@ def test_member_add_prints_the_same_as_etcdctl(reference: Kind, tmp_path: Path) 
     assert outputs[0] == outputs[1]
 
 
+@pytest.mark.release
 def test_incomplete_snapshot_leaves_no_file(candidate: Kind, tmp_path: Path) -> None:
     path = tmp_path / "snapshot.db"
     with Server(candidate, tmp_path / "server") as server:
@@ -338,6 +348,7 @@ def test_checks_pass(reference: Kind, tmp_path: Path, check: str) -> None:
         )
 
 
+@pytest.mark.release
 def test_tls_errors_equal_those_of_etcdctl(candidate: Kind, tmp_path: Path) -> None:
     authority, other_authority = Authority(tmp_path / "ours"), Authority(tmp_path / "other", "another CA")
     server_certificate, client_certificate, untrusted_certificate = (

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.commands.ctl.command_scripts import ALARMS, SESSIONS
+from tests.commands.ctl.command_scripts import ALARMS, EACH_COMMAND, SESSIONS
 from tests.support.ctl_comparison import CtlComparison, Step, start_comparison
 from tests.support.programs import without_self_maintenance
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 COMMANDS_MIN = 500
@@ -40,20 +40,25 @@ def check_output(servers: CtlComparison, steps: Iterable[Step]) -> None:
     assert not differences, f"{len(differences)} commands have different output\n" + "\n".join(differences)
 
 
-@pytest.mark.parametrize(
-    "name",
-    [pytest.param(name, marks=() if name == "transactions" else pytest.mark.release) for name in SESSIONS],
-)
+def test_each_command_has_the_output_of_etcdctl(reference: Kind, candidate: Kind, tmp_path: Path) -> None:
+    with start_comparison(reference, candidate, tmp_path) as started:
+        check_output(started, EACH_COMMAND)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("name", SESSIONS)
 def test_output_equals_etcdctl(servers: CtlComparison, name: str) -> None:
     check_output(servers, SESSIONS[name])
 
 
+@pytest.mark.release
 def test_output_about_alarms_equals_etcdctl(reference: Kind, candidate: Kind, tmp_path: Path) -> None:
     candidate = without_self_maintenance(candidate)
     with start_comparison(reference, candidate, tmp_path, ["--quota-backend-bytes=1500000"]) as started:
         check_output(started, ALARMS)
 
 
+@pytest.mark.release
 def test_there_are_enough_commands() -> None:
     commands = {(step.line, step.stdin, step.env) for steps in (*SESSIONS.values(), ALARMS) for step in steps}
     assert len(commands) >= COMMANDS_MIN

@@ -59,7 +59,6 @@ def reading(endpoint, key, **settings):
         thread.join()
 
 
-@pytest.mark.release
 def test_a_client_of_another_member_is_named_for_root(ctl, candidate, tmp_path):
     def names_alice():
         report = json.loads(ctl(*command, f"--user=root:{PASSWORD}", "-wjson"))
@@ -67,13 +66,21 @@ def test_a_client_of_another_member_is_named_for_root(ctl, candidate, tmp_path):
         return [(row["user"], row["method"], row["prefix"]) for row in report["connections"][:1]]
 
     with MixedCluster(tmp_path, [candidate] * 3, ["--bcrypt-cost=4"]) as cluster:
-        first, second, third = cluster.members
+        first, second, _ = cluster.members
         with Client(first.endpoint, timeout=30) as client:
             enable_auth(client)
         command = (f"--endpoints={first.endpoint}", PATIENT, *SHORT)
         with reading(second.endpoint, "/allowed/team/key", user="alice", password=PASSWORD):
             eventually(lambda: names_alice() == [("alice", "KV/Range", "/allowed/team/")])
         assert "needs a user with the role root" in ctl(*command, f"--user=alice:{PASSWORD}", code=1)
+
+
+@pytest.mark.release
+def test_a_dead_member_is_named(ctl, candidate, tmp_path):
+    with MixedCluster(tmp_path, [candidate] * 3, ["--bcrypt-cost=4"]) as cluster:
+        first, _, third = cluster.members
+        with Client(first.endpoint, timeout=30) as client:
+            enable_auth(client)
         cluster.kill(third)
         text = ctl(f"--endpoints={first.endpoint}", *SHORT, f"--user=root:{PASSWORD}")
         assert f"Not counted: {third.name}: {third.url}: " in text

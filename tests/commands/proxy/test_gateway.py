@@ -233,7 +233,7 @@ async def used_endpoints(resolver: SrvResolver, *flags: str) -> object:
         return log.lines[-1]["endpoints"]
 
 
-@pytest.mark.release
+@pytest.mark.land
 def test_calls_with_tls_continue_while_servers_are_replaced(candidate: Kind, tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")
     servers = [Server(candidate, tmp_path / name) for name in ("first", "second")]

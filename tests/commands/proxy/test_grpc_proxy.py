@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 WAIT_S = 60.0
@@ -61,6 +61,7 @@ def operations(request: Message) -> Iterator[pb.RequestOp]:
             yield from operations(operation.request_txn)
 
 
+@pytest.mark.release
 def test_responses_are_those_of_etcds_proxy(
     reference: Kind, candidate: Kind, seed: int, tmp_path: Path, either_kind: Kind
 ) -> None:
@@ -90,6 +91,7 @@ def test_responses_are_those_of_etcds_proxy(
             sequence.record_success(request)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "flags",
     [
@@ -106,6 +108,7 @@ def test_invalid_settings_end_it_like_etcds(
     assert refusal(candidate, tmp_path, flags) == refusal(reference, tmp_path, flags)
 
 
+@pytest.mark.release
 def test_a_client_certificate_with_a_name_is_refused(
     reference: Kind, candidate: Kind, tmp_path: Path
 ) -> None:
@@ -154,6 +157,7 @@ def test_a_thousand_watchers_of_a_key_cost_the_cluster_one_watch(server: Server,
     eventually(lambda: scrape(server.endpoint).value("etcd_debugging_mvcc_watcher_total") == 0)
 
 
+@pytest.mark.release
 def test_a_slow_client_gets_every_event_and_delays_no_other(server: Server, proxy: GrpcProxy) -> None:
     count, value = 200, bytes(300_000)
     with (
@@ -171,6 +175,7 @@ def test_a_slow_client_gets_every_event_and_delays_no_other(server: Server, prox
         assert [next(unread).revision for _ in range(count)] == seen
 
 
+@pytest.mark.release
 def test_a_watch_continues_when_its_member_fails(candidate: Kind, member_kind: Kind, tmp_path: Path) -> None:
     with (
         MixedCluster(tmp_path, [member_kind] * 3) as cluster,
@@ -185,6 +190,7 @@ def test_a_watch_continues_when_its_member_fails(candidate: Kind, member_kind: K
         assert next(watch).value == b"2"
 
 
+@pytest.mark.release
 def test_watches_that_require_a_leader_end_without_one(
     candidate: Kind, member_kind: Kind, tmp_path: Path
 ) -> None:
@@ -233,6 +239,7 @@ def test_tokens_decide_what_is_read_and_watched(server: Server, proxy: GrpcProxy
 # Settings.
 
 
+@pytest.mark.release
 def test_a_namespace_separates_the_keys(candidate: Kind, server: Server, tmp_path: Path) -> None:
     with (
         GrpcProxy(candidate, tmp_path / "proxy", [server.endpoint], ["--namespace=app/"]) as proxy,
@@ -255,6 +262,7 @@ def test_a_namespace_separates_the_keys(candidate: Kind, server: Server, tmp_pat
         assert outside.get("other").value == b"1"
 
 
+@pytest.mark.release
 def test_tls_on_both_sides(candidate: Kind, member_kind: Kind, tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")
     identity, client = authority.server(), authority.client("")
@@ -282,6 +290,7 @@ def test_tls_on_both_sides(candidate: Kind, member_kind: Kind, tmp_path: Path) -
         assert through.get("k").value == b"v"
 
 
+@pytest.mark.release
 def test_proxies_of_both_kinds_list_each_other(
     reference: Kind, candidate: Kind, server: Server, tmp_path: Path
 ) -> None:
@@ -299,6 +308,7 @@ def test_proxies_of_both_kinds_list_each_other(
         eventually(lambda: [m.client_urls for m in one.member_list()] == [[left.endpoint]])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("has_auth", [False, True])
 def test_health_and_metrics(server: Server, proxy: GrpcProxy, has_auth: bool) -> None:
     if has_auth:
@@ -318,5 +328,6 @@ def test_health_and_metrics(server: Server, proxy: GrpcProxy, has_auth: bool) ->
     assert "etcd_grpc_proxy_cache_hits_total 0" in fetch(proxy.endpoint, "/proxy/metrics").text
 
 
+@pytest.mark.release
 def test_a_signal_ends_it(proxy: GrpcProxy) -> None:
     assert proxy.stop() == -15

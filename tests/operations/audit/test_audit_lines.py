@@ -25,7 +25,7 @@ from tests.operations.audit.auditing import (
 from tests.support.client import Client, Refusal
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 OK = {"code": "OK", "outcome": "changed"}
@@ -85,6 +85,7 @@ def test_writes_have_their_outcome_and_revision(tmp_path):
     assert stat.S_IMODE(member.path.stat().st_mode) == 0o600
 
 
+@pytest.mark.release
 def test_each_write_of_a_large_txn_has_a_line(tmp_path):
     with audited(tmp_path, "--max-txn-ops=2000") as member:
         keys = [f"/{number}" for number in range(1500)]
@@ -92,6 +93,7 @@ def test_each_write_of_a_large_txn_has_a_line(tmp_path):
         assert [line["key"] for line in member.lines()] == keys
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("level", ["admin", "writes", "all"])
 def test_levels(tmp_path, level):
     with audited(tmp_path, f"--audit-log-level={level}") as member, Client(member.server.endpoint) as ann:
@@ -141,6 +143,7 @@ def test_levels(tmp_path, level):
     ]
 
 
+@pytest.mark.release
 def test_filters_leave_out_only_successful_reads_and_writes(tmp_path):
     flags = (
         "--audit-log-level=all",
@@ -167,6 +170,7 @@ def test_filters_leave_out_only_successful_reads_and_writes(tmp_path):
     ]
 
 
+@pytest.mark.release
 def test_odd_keys_give_one_valid_line_each(tmp_path):
     texts = ['a\n{"op":"forged"}', 'quote"\\', "\x1b[2J\x7f\r", "ü\u2028😀"]
     with audited(tmp_path) as member:
@@ -209,6 +213,7 @@ def test_no_line_of_either_log_has_a_value_a_password_or_a_token(tmp_path):
         assert secret not in logs
 
 
+@pytest.mark.release
 def test_v2_requests(tmp_path):
     with audited(tmp_path, "--enable-v2") as member:
         url = member.server.url + "/v2/"
@@ -235,6 +240,7 @@ def test_v2_requests(tmp_path):
     assert lines[-1]["user"] == "root"
 
 
+@pytest.mark.release
 def test_console_and_read_only_txn(tmp_path):
     with audited(tmp_path, "--audit-log-level=all") as member:
         require_login(member.client, "ann")
@@ -251,6 +257,7 @@ def test_console_and_read_only_txn(tmp_path):
         ]
 
 
+@pytest.mark.release
 def test_expired_lease_is_recorded_without_a_caller(tmp_path):
     def attach_keys():
         member.client.call(pb.LeaseGrantRequest(ID=7, TTL=2))
@@ -262,6 +269,7 @@ def test_expired_lease_is_recorded_without_a_caller(tmp_path):
         assert member.lines()[-1] == {"op": "lease_expire", "lease": "7", **OK, "revision": 3, "deleted": 2}
 
 
+@pytest.mark.release
 def test_path_that_cannot_be_opened_stops_the_start(tmp_path):
     failure = pytest.raises(MemberFailed, match=r"cannot open --audit-log-path .*Is a directory")
     with failure, audited(tmp_path, f"--audit-log-path={tmp_path}"):

@@ -20,7 +20,7 @@ from tests.operations.backup.simulated import ArchivedCluster
 from tests.simulation.backups import restores
 from tests.support.tiers import sized
 
-pytestmark = [pytest.mark.release, pytest.mark.patches]  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 CHECK_S = 10.0  # stands for the hour
 INTERVAL_S = 0.5
@@ -72,6 +72,7 @@ def damage(files, rng):
     return f"{kind} {name}"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("first_seed", range(0, sized(1, 60), 10))
 def test_random_damage_raises_the_alert_and_is_replaced_by_a_base(first_seed):
     outcomes, check_s = Counter(), 2.0  # each simulated second costs the members' heartbeats
@@ -121,6 +122,7 @@ def test_three_members_replace_a_lost_base_once_and_list_shows_it(is_idle):
     assert all(cluster.metric("last_damage_timestamp_seconds"))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("suffix", [".json", ""])
 def test_a_base_that_was_lost_while_the_member_was_stopped_is_reported(suffix):
     cluster = ArchivedCluster(1).start()
@@ -137,6 +139,7 @@ def test_a_base_that_was_lost_while_the_member_was_stopped_is_reported(suffix):
     assert "is missing" in timeline.describe()
 
 
+@pytest.mark.release
 def test_a_segment_that_the_store_changes_is_found_at_once():
     def change(operation, name):
         if operation == "create" and "/log/" in name:
@@ -153,6 +156,7 @@ def test_a_segment_that_the_store_changes_is_found_at_once():
     assert can_restore(cluster)
 
 
+@pytest.mark.release
 def test_a_manifest_that_the_store_changes_is_found_at_once():
     def change(operation, name):
         if operation == "create" and "/base/" in name:
@@ -167,6 +171,7 @@ def test_a_manifest_that_the_store_changes_is_found_at_once():
     assert can_restore(cluster)
 
 
+@pytest.mark.release
 def test_a_check_keeps_its_budget_and_continues_at_the_next_one():
     history = History()
     history.base(5)
@@ -184,6 +189,7 @@ def test_a_check_keeps_its_budget_and_continues_at_the_next_one():
     assert max(reads[1:]) <= 8 + 4, "the headers are read only once"
 
 
+@pytest.mark.release
 def test_a_base_is_read_again_although_the_log_grows_faster_than_the_budget():
     history = History()
     base, checks, found = history.base(5), Checks(history.archive, 8, 1 << 20, lambda: False), []
@@ -209,20 +215,24 @@ def pruned_behind_a_gap(other_last, *bases, salt=b"value"):
     return look(other.archive, known, lists=False)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("other_last", "base"), [(51, 46), (50, 46), (50, 50), (48, 50), (48, 52)])
 def test_a_last_segment_that_other_files_replace_is_not_lost(other_last, base):
     assert pruned_behind_a_gap(other_last, base).end.index == other_last
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("bases", [(), (46,), (46, 50)], ids=str)
 def test_a_last_segment_that_a_restore_needs_is_lost(bases):
     assert pruned_behind_a_gap(48, *bases) is None
 
 
+@pytest.mark.release
 def test_another_history_with_the_same_end_does_not_replace_the_last_segment():
     assert pruned_behind_a_gap(50, 46, salt=b"\x08\x07") is None  # a request with the id 7
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("restarts", [True, False])
 def test_an_archive_that_has_vanished_is_reported_also_after_a_restart(restarts):
     cluster = checked_cluster(1)
@@ -245,6 +255,7 @@ def test_an_archive_that_has_vanished_is_reported_also_after_a_restart(restarts)
     assert cluster.metric("last_damage_timestamp_seconds") > [0]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("size", [1, 3])
 def test_clusters_with_the_same_flags_get_different_ids_and_leave_no_claim(size):
     folders = []
@@ -255,6 +266,7 @@ def test_clusters_with_the_same_flags_get_different_ids_and_leave_no_claim(size)
     assert len(set(folders)) == len(folders) == 2
 
 
+@pytest.mark.release
 def test_members_find_the_first_timeline_soon_in_spite_of_a_long_interval():
     cluster = ArchivedCluster(3, backup_interval_s=3600.0).start()
     cluster.run_for(3.0)
@@ -263,6 +275,7 @@ def test_members_find_the_first_timeline_soon_in_spite_of_a_long_interval():
     ] * 3
 
 
+@pytest.mark.release
 def test_a_timeline_that_release_0_1_creates_at_the_same_time_is_used():
     """That release takes the id of the claim for its timeline."""
 
@@ -286,6 +299,7 @@ def test_a_timeline_that_release_0_1_creates_at_the_same_time_is_used():
     assert len(cluster.backups.store.folders()) == 1
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("has_died", [True, False])
 def test_members_wait_a_while_for_the_timeline_of_a_claim(monkeypatch, has_died):
     def die(operation, name):
@@ -313,6 +327,7 @@ def test_members_wait_a_while_for_the_timeline_of_a_claim(monkeypatch, has_died)
     assert (cluster.timeline().id != claimed_id) == has_died
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("size", [1, 3])
 def test_a_listing_that_lags_causes_neither_a_flood_nor_a_second_timeline(size):
     cluster = ArchivedCluster(size).start()
@@ -327,6 +342,7 @@ def test_a_listing_that_lags_causes_neither_a_flood_nor_a_second_timeline(size):
     assert can_restore(cluster)
 
 
+@pytest.mark.release
 def test_a_member_that_does_not_upload_makes_a_requested_base():
     cluster, results = ArchivedCluster(3).start(), []
     cluster.write(7.0, pause_s=1.0)
@@ -342,6 +358,7 @@ def test_a_member_that_does_not_upload_makes_a_requested_base():
     assert "the store is down" in str(results[2])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("size", [1, 3])
 def test_a_damage_that_no_base_can_replace_causes_no_flood_of_bases(size):
     cluster = checked_cluster(size)

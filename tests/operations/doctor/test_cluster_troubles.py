@@ -35,7 +35,7 @@ from tests.support.scrape import fetch
 from tests.support.tiers import installed_program
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 def dead_member(stage):
@@ -323,6 +323,7 @@ TROUBLES = [
 ]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("expected", "prepare"), TROUBLES)
 def test_doctor_names_the_trouble(stage, expected, prepare):
     if expected == {"different-data"} and "etcdpy" in stage.kind.name:
@@ -351,6 +352,7 @@ def test_a_cluster_from_health_to_the_loss_of_its_quorum(stage):
     assert (report["status"], report["failures_survived"]) == ("failing", None)
 
 
+@pytest.mark.release
 def test_a_mixed_cluster_is_healthy_and_stays_unchanged(stage, candidate, reference):
     cluster = stage.cluster(kinds=[stage.kind, candidate, reference])
     stage.client(cluster.leader()).put("key", "value")
@@ -364,6 +366,7 @@ def test_a_mixed_cluster_is_healthy_and_stays_unchanged(stage, candidate, refere
         assert after.raftIndex - after.raftTerm == before.raftIndex - before.raftTerm + entries
 
 
+@pytest.mark.release
 def test_a_token_is_not_sent_to_an_advertised_url_without_tls(stage):
     cluster = stage.cluster()
     first, second, _ = cluster.members
@@ -389,6 +392,7 @@ def test_a_token_is_not_sent_to_an_advertised_url_without_tls(stage):
     assert PASSWORD.encode() not in relay.received
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("release", [OLD_CASE, "3.5", "3.6"])
 def test_older_releases_of_etcd_are_healthy(release, tmp_path, ctl):
     with ExitStack() as stack:
@@ -403,6 +407,7 @@ def test_older_releases_of_etcd_are_healthy(release, tmp_path, ctl):
         assert {one["check"] for one in report["unchecked"]} <= {"round trips", "the volume", "some flags"}
 
 
+@pytest.mark.release
 def test_a_member_that_waits_to_join_is_not_told_to_start(stage, candidate):
     cluster = stage.cluster(kinds=[stage.kind, candidate, candidate])
     first, second, third = cluster.members
@@ -415,6 +420,7 @@ def test_a_member_that_waits_to_join_is_not_told_to_start(stage, candidate):
     assert finding(report, "waiting-member")["text"] == "m3 runs without data, and waits to join."
 
 
+@pytest.mark.release
 def test_names_that_only_the_members_resolve_are_no_trouble(stage, monkeypatch):
     """As a compose cluster looks from its host: `localhost` stands for the name of a container."""
     cluster = StagedCluster(stage.directory / "cluster", [stage.kind] * 3, CLUSTER)
@@ -468,6 +474,7 @@ def with_small_volume(stage, size, cluster_class=StagedCluster):
     return cluster, leave_free
 
 
+@pytest.mark.release
 def test_a_volume_that_fills_up(own_stage):
     cluster, leave_free = with_small_volume(own_stage, 3)
     for left, code, survived in ((20_000_000, "volume-low", 1), (0, "volume-full", 0)):
@@ -475,6 +482,7 @@ def test_a_volume_that_fills_up(own_stage):
         assert wait_for(own_stage, [cluster.members[0].endpoint], {code})["failures_survived"] == survived
 
 
+@pytest.mark.release
 def test_a_volume_is_full_when_the_next_log_segment_does_not_fit(own_stage):
     cluster, leave_free = with_small_volume(own_stage, 3)
     client = own_stage.client(cluster.members[0])
@@ -484,6 +492,7 @@ def test_a_volume_is_full_when_the_next_log_segment_does_not_fit(own_stage):
     assert wait_for(own_stage, [cluster.members[0].endpoint], {"volume-full"})["failures_survived"] == 0
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_link_broken", [False, True])
 def test_five_members_with_a_full_volume(own_stage, is_link_broken):
     cluster, leave_free = with_small_volume(own_stage, 5, RelayedCluster)
@@ -504,6 +513,7 @@ def test_five_members_with_a_full_volume(own_stage, is_link_broken):
             client.put(f"key{number}", bytes(100_000))
 
 
+@pytest.mark.release
 def test_a_dial_that_etcd_reports_as_lost_still_counts(stage):
     cluster = stage.cluster(relayed=True)
     leader, (one, other) = cluster.leader(), cluster.followers()

@@ -11,7 +11,7 @@ from tests.support.programs import built_kind
 from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 @pytest.mark.parametrize(
@@ -39,6 +39,7 @@ def test_one_member_grows_to_three_and_members_replace_themselves(tmp_path, flag
         assert not any(PASSWORD in member.log_path.read_text() for member in members)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("release", "size", "flags"),
     [
@@ -83,6 +84,7 @@ STEPS = (
 )
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "rounds",
     [
@@ -111,6 +113,7 @@ def test_join_is_killed_at_each_step(tmp_path, rounds):
                 assert after == before
 
 
+@pytest.mark.release
 def test_running_member_is_not_removed(tmp_path):
     with Members(tmp_path, 3, NO_DELAY) as cluster:
         first, second, third = members = list(cluster.members)
@@ -142,6 +145,7 @@ def test_running_member_is_not_removed(tmp_path):
         assert cluster.voters(first) == before
 
 
+@pytest.mark.release
 @needs(lambda: "" if namespaces.is_available() else "needs root and network namespaces")
 def test_loopback_is_advertised_only_to_members_on_the_same_machine(tmp_path):
     with namespaces.Network() as network, Members(tmp_path, 3, NO_DELAY) as cluster:
@@ -159,6 +163,7 @@ def test_loopback_is_advertised_only_to_members_on_the_same_machine(tmp_path):
         assert "another member has a larger quota" in cluster.log(local)
 
 
+@pytest.mark.release
 def test_members_that_were_added_by_hand_are_adopted(tmp_path):
     """The first of them is needed for the quorum. The second is a learner, for which a third one waits."""
     with Members(tmp_path, 4, NO_DELAY) as cluster:
@@ -177,6 +182,7 @@ def test_members_that_were_added_by_hand_are_adopted(tmp_path):
         assert ids.items() < cluster.voters(waiting).items()
 
 
+@pytest.mark.release
 def test_wrong_credentials_end_the_joiner(tmp_path):
     with Members(tmp_path, 2, is_secure=True) as cluster:
         first, second = cluster.members
@@ -191,6 +197,7 @@ def test_wrong_credentials_end_the_joiner(tmp_path):
         assert set(cluster.voters(first)) == {"m1"}
 
 
+@pytest.mark.release
 def test_learner_is_promoted_while_the_member_of_the_flag_is_down(tmp_path):
     with Members(tmp_path, 4, NO_DELAY, is_secure=True) as cluster:
         *voters, joiner = cluster.members
@@ -206,6 +213,7 @@ def test_learner_is_promoted_while_the_member_of_the_flag_is_down(tmp_path):
         cluster.ready(joiner)
 
 
+@pytest.mark.release
 def test_member_that_answers_but_cannot_check_a_password_is_not_removed(tmp_path):
     """The peer URL leads to the joiner. At the client URL is a member without a quorum, as after a cut."""
     with Members(tmp_path, 5, NO_DELAY) as cluster:

@@ -13,7 +13,7 @@ from etcdpy.storage.backend import BackendFull
 from etcdpy.storage.backend.tally import record_bytes
 from tests.server.space_cluster import SpaceCluster, count, logged
 
-pytestmark = [pytest.mark.release, pytest.mark.patches]  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 QUOTA = 100_000
 VALUE = bytes(1000)
@@ -45,6 +45,7 @@ def test_writes_work_within_seconds_after_a_compaction() -> None:
         assert [bool(line["reason"]) for line in logged(cluster, action.value)] == [True] * expected
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_set_again", [False, True])
 def test_the_cause_of_an_alarm_survives_a_repair_unless_an_operator_has_set_it(is_set_again) -> None:
     cluster = full_cluster()
@@ -83,6 +84,7 @@ def test_an_alarm_that_was_set_by_hand_stays(is_raised_before: bool) -> None:
     assert any("by hand" in line["reason"] and "alarm disarm" in line["command"] for line in lines)
 
 
+@pytest.mark.release
 def test_an_alarm_that_is_set_by_hand_after_the_members_own_one_was_disarmed_stays() -> None:
     cluster = full_cluster()
     process = next(one for one in cluster.processes if cluster.cause(one))
@@ -92,6 +94,7 @@ def test_an_alarm_that_is_set_by_hand_after_the_members_own_one_was_disarmed_sta
     assert cluster.cause(process) is Cause.OPERATOR
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_flushed", [False, True])
 def test_a_member_knows_its_alarm_after_a_crash(is_flushed: bool) -> None:
     cluster = SpaceCluster(quota_backend_bytes=QUOTA)
@@ -107,6 +110,7 @@ def test_a_member_knows_its_alarm_after_a_crash(is_flushed: bool) -> None:
     assert count(process, Action.CLEAR_ALARM) == 1
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("report", [SpaceReport(90, 100), SpaceReport()], ids=["full", "unknown"])
 def test_the_alarm_stays_while_a_reachable_member_may_be_full(report: SpaceReport) -> None:
     cluster = SpaceCluster(quota_backend_bytes=QUOTA)
@@ -151,6 +155,7 @@ def test_members_defragment_one_after_the_other_and_the_leader_last() -> None:
     assert third[2] is cluster.leader()
 
 
+@pytest.mark.release
 def test_a_defragmentation_that_fails_is_repeated_after_growing_pauses() -> None:
     cluster = SpaceCluster(quota_backend_bytes=QUOTA)
     process, times = cluster.processes[0], []
@@ -181,6 +186,7 @@ def test_compact_on_quota_takes_the_oldest_revision_that_frees_enough() -> None:
     assert line["revision"] == store.compact_revision
 
 
+@pytest.mark.release
 def test_ten_times_the_quota_is_written_without_an_error_and_the_last_second_stays() -> None:
     """A second of writes is a fifth of the quota. `tests/cluster` has this with processes and a watcher."""
     cluster = SpaceCluster(quota_backend_bytes=QUOTA, compact_on_quota=True)
@@ -205,6 +211,7 @@ def test_compact_on_quota_ends_an_alarm() -> None:
     assert cluster.put(b"key")[0].error is None
 
 
+@pytest.mark.release
 def test_compact_on_quota_keeps_history_that_would_free_too_little() -> None:
     cluster = SpaceCluster(quota_backend_bytes=QUOTA, compact_on_quota=True)
     cluster.put(b"small", count=5)
@@ -215,6 +222,7 @@ def test_compact_on_quota_keeps_history_that_would_free_too_little() -> None:
     cluster.run_until(lambda: all(one.backend.live_bytes < QUOTA / 2 for one in cluster.processes))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("body", [b"", b"404 page not found", b"[]", b'{"size_bytes":1}', b"\xff"])
 def test_a_response_that_is_no_report_leaves_the_size_unknown(body: bytes) -> None:
     assert SpaceReport.from_response(404, body) == SpaceReport()

@@ -21,7 +21,7 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 pytest_plugins = ["pytester"]
@@ -78,6 +78,7 @@ def test_package_declares_the_plugin() -> None:
     assert project["entry-points"]["pytest11"] == {"etcdpy": MODULE}
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("scratch")
 @pytest.mark.parametrize(
     ("page", "uses_network", "count_min"),
@@ -99,6 +100,7 @@ def test_examples_of_the_documentation_pass(
     run_pytest(pytester).assert_outcomes(passed=count)
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("scratch")
 def test_unused_plugin_imports_no_heavy_modules(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
@@ -116,6 +118,7 @@ def test_unused_plugin_imports_no_heavy_modules(pytester: pytest.Pytester) -> No
     run_pytest(pytester).assert_outcomes(passed=1)
 
 
+@pytest.mark.release
 def test_modules_with_rewritten_assertions_count_as_sources(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -149,6 +152,7 @@ def read_records(path: Path) -> list[dict[str, str]]:
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("scratch")
 @pytest.mark.parametrize("workers", [0, 2])
 def test_every_test_has_its_own_servers_and_none_remain(pytester: pytest.Pytester, workers: int) -> None:
@@ -181,6 +185,7 @@ def test_every_test_has_its_own_servers_and_none_remain(pytester: pytest.Pyteste
     assert not any(Path(record["directory"]).exists() for record in records)
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("scratch")
 def test_killed_pytest_leaves_no_servers_or_directories(pytester: pytest.Pytester, scratch: Path) -> None:
     records_path = pytester.path / "notes"
@@ -236,6 +241,7 @@ def test_only_failed_tests_show_the_server_log(pytester: pytest.Pytester) -> Non
     assert "flag provided but not defined: -no-such-flag" in text
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("scratch")
 def test_fixtures_can_run_etcd(pytester: pytest.Pytester) -> None:
     programs = built_programs("3.5")
@@ -260,6 +266,7 @@ def test_fixtures_can_run_etcd(pytester: pytest.Pytester) -> None:
     run_pytest(pytester, f"--etcd-command={programs / 'etcd'}").assert_outcomes(passed=2)
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("scratch")
 def test_server_imports_no_modules_from_the_working_directory(pytester: pytest.Pytester) -> None:
     names = ("lmdb", "uvloop", "httptools", "etcdpy")
