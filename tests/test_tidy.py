@@ -63,21 +63,24 @@ def complaints(path: Path, text: str) -> Iterator[str]:
         yield f"{text.count(chr(10))} lines"
     if ast.get_docstring(tree) is None and text.strip() and not path.name.startswith("test_"):
         yield "no module docstring"
-    for node in ast.walk(tree):
+    is_product = path.parts[0] == "etcdpy"
+    may_sync = not is_product or path in (SYNC_MODULE, SYSTEMS / "syncs.py")
+    nodes = list(ast.walk(tree))
+    for node in nodes:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             lines = function_lines(node)
             if lines > FUNCTION_LINES_MAX:
                 yield f"{node.name} has {lines} lines"
         elif isinstance(node, ast.ExceptHandler) and hides_everything(node):
             yield f"an exception handler in line {node.lineno} hides every error"
-        elif path.parts[0] == "etcdpy" and is_print(node):
+        elif is_product and is_print(node):
             yield "calls print"
-        elif path.parts[0] == "etcdpy" and path not in (SYNC_MODULE, SYSTEMS / "syncs.py") and is_sync(node):
+        elif not may_sync and is_sync(node):
             yield f"syncs without {SYNC_MODULE} in line {node.lineno}"
         elif isinstance(node, ast.ImportFrom) and node.module and is_missing(node.module):
             # Under TYPE_CHECKING, this would go unnoticed.
             yield f"imports {node.module}, which does not exist"
-    yield from polling_loops(path, tree)
+    yield from polling_loops(path, nodes)
     for comment in re.findall(r"#.*", text):
         if UNNUMBERED.search(comment):
             yield f"a task without an issue number: {comment}"
@@ -111,11 +114,11 @@ def is_sync(node: ast.AST) -> TypeGuard[ast.expr | ast.stmt]:
     return isinstance(node, ast.Constant) and node.value in SYNCS
 
 
-def polling_loops(path: Path, tree: ast.AST) -> Iterator[str]:
+def polling_loops(path: Path, nodes: list[ast.AST]) -> Iterator[str]:
     """Loops in tests and benchmarks that do nothing but sleep, and perhaps check a deadline."""
     if path.parts[0] == "etcdpy" or path.is_relative_to("tests/simulation"):  # its clock is simulated
         return
-    for node in ast.walk(tree):
+    for node in nodes:
         if isinstance(node, ast.While):
             work = [statement for statement in node.body if not isinstance(statement, ast.Assert)]
             if len(work) == 1 and SLEEP.fullmatch(ast.unparse(work[0])):

@@ -104,6 +104,17 @@ def test_members_have_equal_data(cluster: MixedCluster) -> None:
         assert len(cluster.hashes(at)) == 1
 
 
+# This test comes before those that kill a leader, whose successor postpones a transfer by `ELECTION_S`.
+def test_stopped_leader_transfers_its_leadership(cluster: MixedCluster) -> None:
+    leader = cluster.leader()
+    term = cluster.status(leader).raftTerm
+    cluster.stop_member(leader)
+    new_leader = cluster.leader()
+    assert "leadership transfer starting" in leader.log_path.read_text()
+    assert cluster.status(new_leader).raftTerm == term + 1
+    cluster.start_member(leader)
+
+
 def test_cluster_continues_without_one_member_until_it_returns(cluster: MixedCluster) -> None:
     leader = cluster.leader()
     cluster.kill(leader)
@@ -117,16 +128,6 @@ def test_cluster_continues_without_one_member_until_it_returns(cluster: MixedClu
         assert client.range(b"without").kvs[0].value == leader.name.encode()
 
 
-def test_stopped_leader_transfers_its_leadership(cluster: MixedCluster) -> None:
-    leader = cluster.leader()
-    term = cluster.status(leader).raftTerm
-    cluster.stop_member(leader)
-    new_leader = cluster.leader()
-    assert "leadership transfer starting" in leader.log_path.read_text()
-    assert cluster.status(new_leader).raftTerm == term + 1
-    cluster.start_member(leader)
-
-
 def test_minority_serves_only_serializable_reads(cluster: MixedCluster) -> None:
     alone, *others = cluster.members
     with Client(alone.endpoint) as client:
@@ -136,9 +137,9 @@ def test_minority_serves_only_serializable_reads(cluster: MixedCluster) -> None:
             cluster.kill(member)
         assert client.range(b"before", serializable=True).kvs[0].value == b"x"
         with pytest.raises(grpc.RpcError):
-            client.ask(pb.RangeRequest(key=b"before"), pb.RangeResponse, 2)
+            client.ask(pb.RangeRequest(key=b"before"), pb.RangeResponse, 0.5)
         with pytest.raises(grpc.RpcError):
-            client.ask(pb.PutRequest(key=b"never"), pb.PutResponse, 2)
+            client.ask(pb.PutRequest(key=b"never"), pb.PutResponse, 0.5)
         for member in others:
             cluster.launch(member)
         for member in others:
