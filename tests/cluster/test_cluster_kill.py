@@ -50,6 +50,7 @@ def check_pauses(pauses: list[float]) -> None:
     assert pauses[-1] <= PAUSE_S_MAX + TOLERANCE_S, pauses
 
 
+@pytest.mark.release
 def test_acknowledged_writes_survive_killed_members(candidate: Kind, tmp_path: Path, seed: int) -> None:
     with MixedCluster(tmp_path, [candidate] * 3) as cluster:
         # The pauses are checked only in the slow test, because other tests may run at the same time here.

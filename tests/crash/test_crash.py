@@ -168,6 +168,7 @@ def test_nothing_acknowledged_is_lost_twenty_times(
         run_rounds(server, seed, int(pytestconfig.getoption("--rounds")) or 20)
 
 
+@pytest.mark.release
 def test_etcd_passes_this_test_too(reference: Kind, seed: int, tmp_path: Path) -> None:
     """A failure here is a mistake in the test. (With 3.5.1 it finds the write that etcd loses.)"""
     with Server(reference, tmp_path, FLAGS) as server:

@@ -352,14 +352,9 @@ SESSIONS: dict[str, list[Step]] = {
 }
 
 
-RUNS = [
-    pytest.param(name, version, marks=() if (name, version) == ("keys", "3.5") else pytest.mark.release)
-    for name in SESSIONS
-    for version in ("3.5", "3.4")
-]
-
-
-@pytest.mark.parametrize(("name", "version"), RUNS)
+@pytest.mark.release
+@pytest.mark.parametrize("version", ["3.5", "3.4"])
+@pytest.mark.parametrize("name", SESSIONS)
 def test_output_on_etcdpy_equals_that_on_etcd(
     reference: Kind, candidate: Kind, tmp_path: Path, name: str, version: str
 ) -> None:

@@ -47,7 +47,9 @@ def go_back(site, *members):
         site.utl(member, "--in-place", flag)
 
 
-@pytest.mark.parametrize("site", [False, True], ids=["plain", "tls"], indirect=True)
+@pytest.mark.parametrize(
+    "site", [pytest.param(False, marks=pytest.mark.release), True], ids=["plain", "tls"], indirect=True
+)
 def test_a_quorum_with_unread_writes_is_fenced_until_the_operator_goes_back(site):
     recovered, *old = site.members
     ids = site.voters(recovered)
