@@ -49,7 +49,7 @@ def salvage(arguments: Sequence[str], options: Options) -> None:
             revision = salvaged.highest_revision + (options.number("bump-revision") or default_bump())
             # The changes of listed keys have taken revisions, which can be more than a small bump.
             revision = max(revision, salvaged.state.store.revision + 1)
-            write_new_member(data, staging, cluster, revision)
+            write_new_member(data.with_source_note({}), staging, cluster, revision)
             write_report(salvaged, options, output, revision)
             output.seek(0)
         shutil.copyfileobj(output, sys.stdout)

@@ -22,7 +22,7 @@ from etcdpy.operations.backup.errors import (
     NotRestorableError,
     StoreError,
 )
-from etcdpy.operations.backup.format import MAYBE_DRILL, BaseManifest, Mark, Timeline
+from etcdpy.operations.backup.format import IN_PLACE, BaseManifest, Mark, Timeline
 from etcdpy.operations.backup.log import ArchivedLog
 from etcdpy.operations.backup.progress import ShowProgress, no_progress
 lazy from etcdpy.operations.backup.log_map import Segment
@@ -481,8 +481,10 @@ def doubt_about_latest(timelines: Sequence[TimelineCatalog]) -> str:
     earlier = [catalog for catalog in earlier if not catalog.is_empty]
     if earlier and not latest.timeline.parent:
         return "continues no other one, so its cluster may have been bootstrapped on empty volumes"
-    if earlier and latest.timeline.reason in MAYBE_DRILL:
-        return f"belongs to {latest.timeline.reason}, as in a drill"
+    if earlier and latest.timeline.reason != IN_PLACE:
+        return (
+            f"may be a drill's, because no recovery in place began it ({printable(latest.timeline.reason)})"
+        )
     for other in earlier:
         end = other.newest()
         if end is None and names.timeline_name(other.id) in other.problems:

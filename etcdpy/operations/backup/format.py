@@ -15,10 +15,8 @@ from etcdpy.raft.messages import Entry, EntryType
 FORMAT: Final = 1
 # The `reason` of a claim; see `Timeline.is_claim`.
 CLAIM: Final = "reserved while the members begin its parent"
-# The `reason`s of a timeline that may belong to a drill; see `archiver.copies`.
-COPY: Final = "a copy of a cluster that was still in use"
-MOVED: Final = "a restore at other peer URLs"
-MAYBE_DRILL: Final = (COPY, MOVED)
+# The `reason` after `recover --in-place`. A timeline with any other reason may belong to a drill.
+IN_PLACE: Final = "a restore"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

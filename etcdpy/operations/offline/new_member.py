@@ -40,13 +40,13 @@ class MemberData:
     def with_rows(self, bucket: Bucket, rows: Iterable[Row]) -> MemberData:
         return replace(self, contents=self.contents.with_rows(bucket, rows))
 
-    def with_source_note(self, archived: dict[str, int], *, is_rewound: bool) -> MemberData:
-        """Add what the member needs to notice that it is a drill's copy. See `SourceCluster`."""
+    def with_source_note(self, archived: dict[str, int]) -> MemberData:
+        """Mark the result of a restore that is not in place, and so may be a drill. See `SourceCluster`."""
         urls: list[str] = []
         for _, value in self.contents.items(Bucket.MEMBERS):
             with suppress(ValueError):
                 urls += decode_member(value).peer_urls
-        note = SourceCluster(urls, archived, is_rewound).encode()
+        note = SourceCluster(urls, archived).encode()
         return replace(self, backup_notes=[*self.backup_notes, (SOURCE_KEY, note)])
 
     def without_space_alarms(self) -> MemberData:

@@ -161,9 +161,13 @@ class Recovery:
                 has_auth = self._check_auth(data)
                 scope = self._find_scope(staging.data_dir)
                 left_out = self._report_omissions(source, decision)
-                if scope is None or not scope.replaced:
+                # A snapshot names no timeline. If it replaces other data, it needs no note.
+                is_snapshot = source in self._snapshots
+                if not (scope and scope.replaced) or (
+                    source.facts.name in scope.copied_names and not is_snapshot
+                ):
                     archived = {old.facts.timeline: old.timeline_revision for old in self._archives}
-                    data = data.with_source_note(archived, is_rewound=self._has_moment)
+                    data = data.with_source_note(archived)
                 removed = frozenset() if scope is None else scope.member_ids
                 with errors_of(source.facts.name):
                     write_new_member(data, staging, cluster, revision, removed)

@@ -9,7 +9,7 @@ from etcdpy.operations.backup.archiver.timelines import FORCED
 from etcdpy.operations.backup.bases import unpacked_base
 from etcdpy.operations.backup.catalog import LATEST, doubt_about_latest
 from etcdpy.operations.backup.errors import BackupError, NotRestorableError
-from etcdpy.operations.backup.format import MAYBE_DRILL
+from etcdpy.operations.backup.format import IN_PLACE
 from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.replay import explained_failures
 from etcdpy.operations.backup.workspace import workspace
@@ -94,6 +94,8 @@ class TimelineChoice:
             recorded = _recorded(timelines, [replaced])
         chosen = pick(restorable, recorded, with_moment, latest)
         if not chosen:
+            if not has_moment:  # only for its recommendation
+                self._compare(ids[-1], list(rivals(ids[-1], branches)))
             self.candidates = with_moment or ids
             self.doubt = (
                 "several timelines have that moment" if has_moment else f"the latest timeline {doubt}"
@@ -211,7 +213,7 @@ def _having_moment(timelines: Sequence[TimelineCatalog], moment: Moment) -> list
     ended = [name for _, name in sorted(ends)]
     found = inside or ended[-1:]
     # A copy has not ended its source's timeline, whose cluster may only have been idle at that time.
-    if any(timeline.id in found and timeline.timeline.reason in MAYBE_DRILL for timeline in timelines):
+    if any(timeline.id in found and timeline.timeline.reason != IN_PLACE for timeline in timelines[1:]):
         return ended + inside
     return found
 

@@ -40,6 +40,7 @@ class Machine:
         self.server = Server(kind, utl.directory)
         self.data = self.server.data_directory
         self.archive = utl.directory / "archive"
+        self.archive.mkdir()
         self.url = self.archive.as_uri()
 
     def timelines(self):
@@ -154,14 +155,15 @@ def test_writes_that_forcing_has_lost_are_not_given_up_in_silence(machine, utl, 
     served = salvaging.serve(utl.directory / "new")
     assert b"b" in served.keys or b"role" in served.roles
     if lost == "key":
-        assert "has writes that this one" in utl.run_ok("backup", "restore", machine.url, "--timeline=latest")
+        forced = f"--timeline={machine.timelines()[1].id}"
+        assert "has writes that this one" in utl.run_ok("backup", "restore", machine.url, forced)
 
 
 @pytest.mark.release
-def test_forcing_that_has_lost_nothing_needs_no_choice(machine, utl):
+def test_forcing_that_has_lost_nothing_needs_no_choice_beside_the_forced_directory(machine, utl):
     machine.write("b", flags=["--force-new-cluster"], timelines=2)
     assert recover(utl, machine.data, machine.url).keys == {b"a", b"b"}
-    assert recover(utl, machine.url, "--timeline=latest").keys == {b"a", b"b"}
+    assert recover(utl, machine.url).fields["code"] == "timeline"  # a drill may have forced a copy
 
 
 @pytest.mark.release
@@ -241,9 +243,14 @@ def restore_copy(machine, *words):
     return other
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
-    ("command", "source"), [(["recover"], ""), (["backup", "restore"], ""), (["recover"], "snapshot")]
+    ("command", "source"),
+    [
+        (["recover"], ""),
+        pytest.param(["backup", "restore"], "", marks=pytest.mark.release),
+        pytest.param(["recover"], "snapshot", marks=pytest.mark.release),
+        pytest.param(["salvage"], "early", marks=pytest.mark.release),
+    ],
 )
 def test_a_copy_beside_its_running_source_uploads_nothing(machine, utl, command, source):
     with machine.running(timelines=1):
@@ -268,7 +275,7 @@ def test_a_copy_that_uploads_on_request_is_recovered_only_by_choice(machine, utl
         client.call(MAKE_BASE, MakeBaseRequest())
     for words in ([], ["--timeline=latest"], ["--time=0s"]):
         assert recover(utl, machine.url, *words).fields["code"] == "timeline"
-    assert "as in a drill" in utl.run("backup", "export", machine.url, "file", "--timeline=latest").errors
+    assert "may be a drill's" in utl.run("backup", "export", machine.url, "file", "--timeline=latest").errors
     assert recover(utl, machine.url, f"--timeline={machine.timelines()[0].id}").keys == {b"a", b"b"}
 
 
@@ -287,6 +294,7 @@ def test_a_restore_at_new_addresses_backs_up_but_is_recovered_only_by_choice(mac
     assert recover(utl, moved.data_directory, machine.url).keys == {b"a", b"b"}
 
 
+@pytest.mark.release
 def test_a_timeline_without_files_has_not_grown_since_a_recovery(machine):
     for folder in list(machine.archive.glob("*/*/")):
         shutil.rmtree(folder)
@@ -296,19 +304,47 @@ def test_a_timeline_without_files_has_not_grown_since_a_recovery(machine):
         assert PAUSED not in machine.server.log
 
 
-@pytest.mark.release
-@pytest.mark.parametrize(("revision", "needs_choice"), [(2, False), (3, True)])
-def test_a_successor_at_the_old_address_needs_a_choice_only_for_writes_that_it_has_missed(
-    machine, utl, revision, needs_choice
-):
-    machine.write("b", timelines=1)
+@pytest.mark.parametrize(
+    "form",
+    [
+        "recover",
+        *(pytest.param(form, marks=pytest.mark.release) for form in ("restore", "salvage", "snapshot")),
+    ],
+)
+def test_a_restore_at_the_same_peer_url_backs_up_but_is_recovered_only_by_choice(machine, utl, form):
+    """It may be the successor, or a drill on another network."""
     peer = f"http://127.0.0.1:{machine.server.peer_port}"
+    words = {
+        "recover": ["recover", machine.url],
+        "restore": ["backup", "restore", machine.url],
+        "salvage": ["salvage", "early"],
+        "snapshot": ["snapshot", "restore", "snapshot"],
+    }[form]
     flags = [f"--initial-cluster=default={peer}", f"--initial-advertise-peer-urls={peer}"]
-    utl.run_ok("backup", "restore", machine.url, f"--revision={revision}", "--data-dir=restored", *flags)
-    machine.write("c", timelines=1)
-    machine.use(utl.directory / "restored")
-    machine.write("d", timelines=2)
-    assert (recover(utl, machine.url).fields["code"] == "timeline") == needs_choice
+    utl.run_ok(*words, "--data-dir=drill", *flags)
+    machine.use(utl.directory / "drill")
+    machine.write("b", timelines=2)
+    for words in ([], ["--timeline=latest"], ["--time=0s"]):
+        assert recover(utl, machine.url, *words).fields["code"] == "timeline"
+    assert recover(utl, machine.url, f"--timeline={machine.timelines()[0].id}").keys == {b"a"}
+    assert recover(utl, machine.data, machine.url).keys == {b"a", b"b"}
+
+
+def test_a_recovery_in_place_continues_its_timeline_without_a_question(machine, utl):
+    machine.in_place(machine.url)
+    machine.write("b", timelines=2)
+    for words in ([], ["--time=0s"]):
+        assert recover(utl, machine.url, *words).keys == {b"a", b"b"}
+
+
+@pytest.mark.release
+def test_a_drill_that_is_repeated_in_place_is_still_a_copy(machine, utl):
+    drill = restore_copy(machine, "snapshot", "restore", "snapshot")
+    machine.server = drill
+    machine.data = drill.data_directory
+    assert machine.in_place(machine.url)["copies"] == [machine.url]
+    machine.write("b", timelines=2)
+    assert recover(utl, machine.url).fields["code"] == "timeline"
 
 
 def test_rivals_reach_through_forcing_but_not_through_a_restore():

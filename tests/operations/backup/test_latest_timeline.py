@@ -5,9 +5,11 @@ import pytest
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.archiver.environment import ArchiverLimits
+from etcdpy.operations.backup.archiver.notes import SourceCluster
+from etcdpy.operations.backup.archiver.timelines import DIFFERENT, ELSEWHERE, FORCED, LOST
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.errors import NotRestorableError
-from etcdpy.operations.backup.format import Timeline
+from etcdpy.operations.backup.format import IN_PLACE, Timeline
 from tests.operations.backup.archives import SECOND, TIMELINE_ID, History, base_state
 from tests.operations.backup.simulated import ArchivedCluster
 from tests.support.backups import write_base
@@ -26,9 +28,9 @@ def archive():
     return history.archive
 
 
-def begin(archive, timeline_id, second, parent="", *, has_base=True):
+def begin(archive, timeline_id, second, parent="", *, has_base=True, reason=IN_PLACE):
     timeline = Timeline(
-        id=timeline_id, cluster_id=2, created_ns=second * SECOND, reason="test", parent=parent
+        id=timeline_id, cluster_id=2, created_ns=second * SECOND, reason=reason, parent=parent
     )
     archive.create_timeline(timeline)
     if has_base:
@@ -39,7 +41,7 @@ def latest(archive):
     return Catalog(archive).choose_timeline("latest").id
 
 
-def test_each_restored_cluster_becomes_the_latest(archive):
+def test_each_recovery_in_place_becomes_the_latest(archive):
     assert latest(archive) == TIMELINE_ID
     begin(archive, SECOND_ID, 30, TIMELINE_ID)
     assert latest(archive) == SECOND_ID
@@ -61,6 +63,25 @@ def test_doubtful_timeline_is_refused_with_the_ids(archive, second, parent, has_
         latest(archive)
     assert TIMELINE_ID in str(caught.value)
     assert SECOND_ID in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    "reason",
+    [
+        *(ELSEWHERE, FORCED, LOST, DIFFERENT),
+        *("a copy of a cluster that was still in use", "a restore at other peer URLs"),  # from 0.11.0
+    ],
+)
+def test_no_other_timeline_becomes_the_latest(archive, reason):
+    begin(archive, SECOND_ID, 30, TIMELINE_ID, reason=reason)
+    with pytest.raises(NotRestorableError, match="may be a drill's"):
+        latest(archive)
+    assert Catalog(archive).choose_timeline(SECOND_ID).timeline.reason == reason
+
+
+def test_a_copy_that_an_earlier_release_has_paused_stays_paused():
+    stored = b'{"peer_urls": ["http://a:1"], "archived": {"b": 2}, "is_rewound": false, "was_in_use": true}'
+    assert SourceCluster.decode(stored) == SourceCluster(["http://a:1"], {"b": 2}, was_in_use=True)
 
 
 def test_clock_that_is_behind_does_not_make_the_parent_the_latest(archive):

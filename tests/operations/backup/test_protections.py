@@ -72,7 +72,7 @@ def test_a_restored_member_knows_its_parent_its_encryption_and_its_retention(can
     assert not (tmp_path / "archive2").exists()
     assert run(candidate, tmp_path / "new", f"--backup-url={url}2", ENCRYPTED)[0] == ["backup-retention"]
     (old,), (new,) = (drill.backup_json("list", one)["timelines"] for one in (url, f"{url}2"))
-    assert (new["parent"], new["reason"]) == (old["id"], "a restore")
+    assert (new["parent"], new["reason"]) == (old["id"], "a restore that was not in place")
 
     # This data has no notes, as after `snapshot restore`. The archive shows that flags are missing.
     other = (candidate, tmp_path / "other", f"--backup-url={url}", "--refuse-empty-bootstrap=false")

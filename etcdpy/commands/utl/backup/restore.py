@@ -65,8 +65,7 @@ def restore(arguments: Sequence[str], options: Options) -> None:
                 catalog, replay, [_repetition_warning(timeline_catalog) for timeline_catalog in own]
             )
             with data_of(replay.state.backend, backup_notes(replay)) as data:
-                archived = {timeline.id: timeline.highest_revision()}
-                noted = data.with_source_note(archived, is_rewound=replay.revision < archived[timeline.id])
+                noted = data.with_source_note({timeline.id: timeline.highest_revision()})
                 write_new_member(noted, staging, cluster, revision)
             bump = revision - replay.revision
             commands = (

@@ -1,19 +1,13 @@
 """Keeps the copy of a drill out of the archive from which it was restored.
 
-A copy easily inherits `--backup-url`. Its timeline would look like the cluster's successor, and the next
-recovery would restore the drill's writes. The command line does not show whether a restore is a drill, so the
-member looks for evidence before it creates its first timeline. A member at one of the old peer URLs has taken
-the old cluster's place. Any other member is a copy if an old peer URL accepts connections, or if the old
-timeline has grown since the restore.
-
-Without such evidence, a drill that cannot reach an idle source looks like a successor at new addresses. That
-one needs its backup, so the member uploads. Its timeline is marked, and a recovery asks before it takes it.
+A copy easily inherits `--backup-url`. It pauses its uploads if an old peer URL accepts connections, or if the
+old timeline has grown since the restore. A member at one of the old peer URLs never pauses, because it may be
+a successor, which needs its backup. So a drill can still upload; see `catalog.doubt_about_latest`.
 """
 
 from etcdpy.api.peer.addresses import find_listening, share_address
 from etcdpy.operations.backup.archiver.survey import Survey, TimelineListing, find_revisions
 from etcdpy.operations.backup.errors import BackupError
-from etcdpy.operations.backup.format import COPY, MOVED
 from etcdpy.state.cluster.urls import valid_urls
 lazy from etcdpy.operations.backup.archiver.environment import Environment
 lazy from etcdpy.operations.backup.archiver.notes import Notes
@@ -36,32 +30,30 @@ class CopyGuard:
         self._notes = notes
         self.is_overruled = False
 
-    async def check(self, listing: TimelineListing) -> str:
-        """Return why a new timeline may be a drill's, or "". Raises BackupError if it must not be created."""
+    async def check(self, listing: TimelineListing) -> None:
+        """Raise BackupError if this member is a copy, and must not create its first timeline."""
         environment = self._environment
         notes = self._notes
         source = notes.source
-        if source is None or notes.place is not None or not self._has_source(listing):
-            return ""
+        if source is None or notes.place is not None or self.is_overruled or not self._has_source(listing):
+            return
         if not source.was_in_use:
+            if await environment.in_thread(share_address, source.peer_urls, self._own_urls()):
+                return
             revisions = await environment.in_thread(find_revisions, environment.archive, source.archived)
             has_grown = any(revision > source.archived[name] for name, revision in revisions.items())
-            if await environment.in_thread(share_address, source.peer_urls, self._own_urls()):
-                return COPY if has_grown and not source.is_rewound else ""
             if not has_grown and not await environment.in_thread(find_listening, source.peer_urls):
-                return MOVED
+                return
             # The copy must not take over the archive when its source is down for a moment.
             notes.source = source._replace(was_in_use=True)
             notes.save()
-        if not self.is_overruled:
-            raise BackupError(PAUSED)
-        return COPY
+        raise BackupError(PAUSED)
 
     def show_activity(self, own: Survey, listing: TimelineListing) -> None:
         """Extend this member's timeline if another one has begun since its end.
 
-        A copy on another network may have this cluster's peer URLs, and so pass for its successor. A recovery
-        notices that mistake only if the two timelines overlap in time.
+        A drill on another network may use `--in-place`, and so pass for this cluster's successor. A recovery
+        notices that only if the two timelines overlap in time.
         """
         ended_ns = max(own.newest_time_ns, own.timeline.created_ns)
         if any(timeline.created_ns > ended_ns for timeline in listing.all):

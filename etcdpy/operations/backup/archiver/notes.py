@@ -47,20 +47,19 @@ class SourceCluster(NamedTuple):
 
     Attributes:
         archived: the highest revision of each timeline that the restore has read.
-        is_rewound: the restore has left out later writes on purpose.
         was_in_use: the member has found that it runs beside that cluster.
     """
 
     peer_urls: list[str]
     archived: dict[str, int]
-    is_rewound: bool
     was_in_use: bool = False
 
     @classmethod
     def decode(cls, stored: bytes) -> SourceCluster | None:
         try:
-            return cls(**json.loads(stored))
-        except ValueError, TypeError:
+            fields = json.loads(stored)  # release 0.11.0 has stored one more
+            return cls(*(fields[name] for name in cls._fields))
+        except ValueError, TypeError, KeyError:
             return None
 
     def encode(self) -> bytes:

@@ -22,7 +22,7 @@ from etcdpy.operations.backup.archiver.survey import (
     look,
 )
 from etcdpy.operations.backup.errors import BackupError
-from etcdpy.operations.backup.format import CLAIM, Anchor, Timeline
+from etcdpy.operations.backup.format import CLAIM, IN_PLACE, Anchor, Timeline
 from etcdpy.operations.backup.store import check_conditional_creation
 lazy from etcdpy.operations.backup.archive import Archive
 lazy from etcdpy.operations.backup.archiver.environment import Environment
@@ -32,7 +32,7 @@ lazy from etcdpy.operations.backup.archiver.report import Reporter
 FIRST = "the first backup of this cluster"
 FORCED = "--force-new-cluster"
 DIFFERENT = "the cluster's log does not continue an earlier timeline"
-RESTORED = "a restore"
+ELSEWHERE = "a restore that was not in place"
 LOST = "the earlier timeline was missing or damaged"
 # How long a member waits for the timeline that another member has claimed. That member may have crashed.
 CLAIM_WAIT_S = 30.0
@@ -275,12 +275,12 @@ class Timelines:
         environment = self._environment
         member = self._member
         self._plain_text.check()
-        drill_reason = await self.copies.check(listing)
+        await self.copies.check(listing)
         await self.probe()
         # A request that failed may still take effect, so a retry uses the same timeline.
         if self.created is None or not self._is_creating:
             await self._compare_settings(listing.all)
-            self.created = self._new_timeline(listing, start, drill_reason)
+            self.created = self._new_timeline(listing, start)
             self._is_creating = True
         timeline = self.created
         if self._claim not in listing.claims and len(member.state.membership.members) > 1:
@@ -303,7 +303,7 @@ class Timelines:
                 self._backlog.notes.inherit_retention(found.retention_s)
                 self._report.compare_recipients(found)
 
-    def _new_timeline(self, listing: TimelineListing, start: End | None, drill_reason: str) -> Timeline:
+    def _new_timeline(self, listing: TimelineListing, start: End | None) -> Timeline:
         platform = self._environment.platform
         member = self._member
         backlog = self._backlog
@@ -316,14 +316,12 @@ class Timelines:
         place = backlog.notes.place
         origin = backlog.notes.origin
         parent, parent_index = (place.timeline_id, place.archived_index) if place else origin or ("", 0)
-        if drill_reason:
-            reason = drill_reason
-        elif self._is_forced:
+        if self._is_forced:
             reason = FORCED
         elif self._lost_id:
             reason = LOST
         elif origin is not None and place is None:
-            reason = RESTORED
+            reason = IN_PLACE if backlog.notes.source is None else ELSEWHERE
         else:
             reason = DIFFERENT if listing.own else FIRST
         return Timeline(
