@@ -44,7 +44,7 @@ def open_backup(
     Args:
         needs_digest: whether the file must end with a valid SHA-256 checksum, which only snapshots have.
         checks_digest: whether anything after the last page must be such a checksum.
-        needs_all_writes: whether to refuse a member's database that lags behind its log.
+        needs_all_writes: whether to refuse a member's database whose log has, or may have, later writes.
         directory: where to create temporary files; defaults to the system's temporary directory.
         releases_pages: see `BoltFile`.
 
@@ -58,7 +58,7 @@ def open_backup(
         if hint and is_lmdb(inner):
             hint += ". `etcdpyutl recover` takes the directory, and also keeps the writes in its log"
         raise CommandError(f"invalid database{hint}")
-    with open_unpacked(path, directory) as (file, name):
+    with open_unpacked(path, directory, needs_all_writes) as (file, name):
         is_ours = has_lmdb_magic(posix_files.pread(file.fileno(), HEAD_BYTES, 0))
         open_bbolt = partial(_open_bbolt, checks_digest=checks_digest, releases_pages=releases_pages)
         opener = partial(_open_lmdb, needs_all_writes=needs_all_writes) if is_ours else open_bbolt

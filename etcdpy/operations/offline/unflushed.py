@@ -17,6 +17,10 @@ UNFLUSHED = (
     "this database lacks writes that its log has; to keep them, start a member on the data directory, "
     "or give that directory to `etcdpyutl recover`"
 )
+PACKED = (
+    "this file has a member's log, which may have writes that its database lacks. Unpack it, and give the "
+    "directory to `etcdpyutl recover`, or to `etcdpyutl import` if it is etcd's"
+)
 
 
 def check_against_log(path: Path, consistent_index: int, *, needs_all_writes: bool) -> None:

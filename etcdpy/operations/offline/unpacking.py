@@ -6,6 +6,7 @@ Each layer is written to an anonymous temporary file, so nothing is left behind 
 import errno
 import importlib
 import os
+import re
 import shutil
 import stat
 import subprocess
@@ -29,6 +30,8 @@ from etcdpy.operations.offline.file_kind import (
     has_lmdb_magic,
     truncated,
 )
+from etcdpy.operations.offline.log_lines import log_warning
+from etcdpy.operations.offline.unflushed import PACKED
 from etcdpy.storage import bolt
 
 type Opener = Callable[[], IO[bytes] | None]
@@ -42,6 +45,7 @@ TAR_MAGIC = b"ustar"
 TAR_MAGIC_OFFSET = 257
 TAR_BLOCK_BYTES: Final = 512
 TAR_HEADER_BYTES_MAX: Final = 16 << 20  # `tarfile` keeps long names and pax attributes in memory
+LOG_SEGMENT: Final = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.wal")
 PAGE_STARTS: Final = (0, *(1 << bits for bits in range(9, 17)))
 # Unpacking must leave this many bytes or this fraction of the volume free, whichever is smaller.
 KEPT_BYTES = 256 << 20
@@ -80,18 +84,19 @@ def is_packed(head: bytes) -> bool:
 
 
 @contextmanager
-def open_unpacked(path: Path, directory: Path | None) -> Iterator[tuple[IO[bytes], str]]:
+def open_unpacked(path: Path, directory: Path | None, needs_log: bool) -> Iterator[tuple[IO[bytes], str]]:
     """Yield a regular file with the innermost content of `path`, and a name to use in error messages.
 
     Args:
         directory: where to create temporary files; defaults to the system's temporary directory.
+        needs_log: whether to refuse an archive with a member's log, instead of warning that it is not read.
 
     Raises:
         CommandError: a layer is truncated or damaged, or an archive does not have exactly one database.
     """
     with ExitStack() as stack:
         file: IO[bytes] = stack.enter_context(path.open("rb"))
-        unpacker = _Unpacker(str(path), directory, stack)
+        unpacker = _Unpacker(str(path), directory, needs_log, stack)
         if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
             file = unpacker.store(file)
         for _ in range(LAYERS_MAX):
@@ -106,9 +111,10 @@ def open_unpacked(path: Path, directory: Path | None) -> Iterator[tuple[IO[bytes
 class _Unpacker:
     """Unpacks nested compression and archive layers one at a time. `stack` owns the temporary files."""
 
-    def __init__(self, name: str, directory: Path | None, stack: ExitStack) -> None:
+    def __init__(self, name: str, directory: Path | None, needs_log: bool, stack: ExitStack) -> None:
         self.name = name
         self._directory = directory
+        self._needs_log = needs_log
         self._stack = stack
 
     def unpack(self, file: IO[bytes], head: bytes) -> IO[bytes]:
@@ -184,6 +190,10 @@ class _Unpacker:
 
     def _extract(self, source: IO[bytes], files: dict[str, Opener]) -> IO[bytes]:
         """Extract the database from an archive. Failing that, extract the one file that may contain it."""
+        if any(map(LOG_SEGMENT.search, files)):
+            if self._needs_log:
+                raise CommandError(f"{self.name}: {PACKED}")
+            log_warning(PACKED, path=self.name)
         heads = {}
         for name, open_file in files.items():
             with _opened(open_file) as stream:

@@ -19,6 +19,7 @@ import pytest
 
 from etcdpy.operations.offline import unpacking
 from etcdpy.operations.offline.database import open_lmdb
+from etcdpy.operations.offline.unflushed import PACKED
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.bolt import write_snapshot
@@ -120,6 +121,38 @@ def test_backup_is_read_whatever_its_name(sample, utl, kind, packer):
     assert [path.stat().st_mtime_ns for path in (backup, backup.parent)] == before
     assert backup.read_bytes() == data
     assert [path.name for path in (utl.directory / "outer/new").iterdir()] == ["member"]
+
+
+def member_files(database, root):
+    return {f"{root}snap/db": database, f"{root}wal/{0:016x}-{0:016x}.wal": b"log"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "pack"),
+    [
+        ("database", lambda data: gzip.compress(tar(member_files(data, "./member/")))),
+        ("database", lambda data: zipped(member_files(data, "m1.etcd/member/"))),
+        ("database", lambda data: zipped({"m1.tar.zst": zstd.compress(tar(member_files(data, "")))})),
+        ("snapshot", lambda data: tar(member_files(data[:-32], "var/lib/etcd/member/"))),
+    ],
+    ids=["tar.gz", "zip", "nested", "etcd's"],
+)
+def test_a_packed_data_directory_is_not_restored_without_its_log(sample, utl, kind, pack):
+    data = pack(sample[kind])
+    for command in (RESTORE, (*RESTORE, SKIP), ("recover", "--data-dir=new", SKIP)):
+        assert PACKED in refusal(utl, data, *command)
+    for command in (("hashkv",), ("snapshot", "status")):
+        done = utl.run(*command, "file")
+        assert (done.code, PACKED in done.errors) == (0, True)
+
+
+def test_a_packed_data_directory_is_refused_from_a_pipe(utl):
+    reading, writing = os.pipe()
+    with open(writing, "wb") as pipe:
+        pipe.write(gzip.compress(tar(member_files(b"database", "member/"))))
+    with open(reading, "rb"):
+        done = utl.run("recover", f"/dev/fd/{reading}", "--data-dir=new", SKIP)
+    assert (done.code, PACKED in done.errors) == (1, True)
 
 
 def test_snapshot_is_read_from_a_pipe(sample, utl):
