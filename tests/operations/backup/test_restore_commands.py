@@ -8,6 +8,7 @@ import stat
 import subprocess
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -103,6 +104,15 @@ def test_list_and_verify(url, points):
     (checked,) = backup_json("verify", url)["timelines"]
     assert checked["replayed_entries"] == last.index - points["start"].mark.index
     assert (checked["bases"], checked["bases_equal_to_replay"], checked["problems"]) == (3, 2, [])
+
+
+def test_verify_prints_the_age_of_a_stale_archive_and_still_passes(url, points, monkeypatch):
+    now_ns = points["end"].mark.time_ns + 90_061 * 10**9
+    monkeypatch.setattr("etcdpy.commands.utl.backup.inspection.time", SimpleNamespace(time_ns=lambda: now_ns))
+    done = run_utl("backup", "verify", url)
+    assert done.code == 0
+    assert done.output.endswith("  its newest entry is 25h1m1s old\nThe archive is intact.\n")
+    assert backup_json("verify", url)["timelines"][0]["age_seconds"] == 90_061
 
 
 def test_list_checks_sizes_also_in_a_long_log(url, points, monkeypatch):

@@ -1,9 +1,11 @@
 """The commands `backup list` and `backup verify`."""
 
+import time
 from collections.abc import Iterator, Sequence
 
 from etcdpy.commands.commandline.table import table_text
 from etcdpy.commands.utl.backup.result import write_result
+from etcdpy.foundation.durations import NANOSECONDS, duration_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup.catalog import Catalog, Span, TimelineCatalog, time_text
 from etcdpy.operations.backup.replay import explained_failures
@@ -28,9 +30,7 @@ def list_archive(arguments: Sequence[str], options: Options) -> None:
         lines = table_text(COLUMNS, rows).splitlines()
     else:
         lines = [line for timeline, _ in listed for line in _describe(timeline, _origin(timeline))]
-        lines.append(
-            "Only names, sizes and headers were checked. `etcdpyutl backup verify` reads the contents."
-        )
+        lines.append("`backup list` reads only headers. To check the contents, use `backup verify`.")
     write_result(options, {"timelines": [_fields(timeline, spans) for timeline, spans in listed]}, lines)
 
 
@@ -48,9 +48,13 @@ def verify(arguments: Sequence[str], options: Options) -> None:
     for timeline, report in zip(timelines, reports, strict=True):
         counts = {"bases": report.bases, "segments": report.segments, "replayed_entries": report.entries}
         counts["bases_equal_to_replay"] = report.comparisons
-        results.append(_fields(timeline, timeline.spans()) | counts | {"problems": report.problems})
+        end = timeline.newest()
+        age_s = None if end is None else max(time.time_ns() - end.time_ns, 0) // NANOSECONDS
+        findings = {"problems": report.problems, "age_seconds": age_s}
+        results.append(_fields(timeline, timeline.spans()) | counts | findings)
         checked = ", ".join(f"{name.replace('_', ' ')}: {count}" for name, count in counts.items())
         lines += _describe(timeline, checked)
+        lines += [] if age_s is None else [f"  its newest entry is {duration_text(age_s)} old"]
     problems = [problem for report in reports for problem in report.problems]
     verdict = [] if problems else ["The archive is intact."]
     write_result(options, {"timelines": results, "problems": problems}, lines + verdict)
