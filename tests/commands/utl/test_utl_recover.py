@@ -93,12 +93,11 @@ def test_application_lives_through_the_next_steps(scene, utl):
     assert scene.lost_key not in scene.application.stored()
     outage.check_equal_data(revisions=1)
 
-    # The next recovery finds the new timeline, and stays above it even if it takes the old one.
+    # The next recovery asks about the new timeline, and stays above it even if it takes the old one.
     url = outage.archive.as_uri()
     eventually(lambda: len({one.parent for one in outage.archive.glob("*/base/*.json")}) == 2, 90)
-    eventually(lambda: utl.run_ok("recover", url, scene.key, "--dry-run", "--timeline=latest"))
     (old,) = Path(scene.archive.removeprefix("file://")).glob("*/base")
-    assert f"left out timeline {old.parent.name}" in utl.run_ok("recover", url, scene.key, "--dry-run")
+    assert "may be a drill's" in utl.run("recover", url, scene.key, "--dry-run").errors
     fields = recover(utl, url, scene.key, f"--timeline={old.parent.name}").fields
     assert fields["new_revision"] > 2 * REVISION_MARGIN
 

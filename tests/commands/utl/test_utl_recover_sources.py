@@ -114,7 +114,11 @@ def unrelated_archive_of(stopped, utl):
 
 def add_child(archive, last, **start):
     """Add a timeline without writes, which continues the archive after the entry `last`."""
-    usual = {"cluster_id": archive.history.timeline.cluster_id, "created_ns": 99 * SECOND}
+    usual = {
+        "cluster_id": archive.history.timeline.cluster_id,
+        "created_ns": 99 * SECOND,
+        "reason": "a restore",
+    }
     fork = {"parent": TIMELINE_ID, "parent_index": last.Index, "start_index": last.Index}
     child = History(archive.history.store, CHILD_ID, start=usual | fork | start)
     add_base(child, Entry(last.Term, last.Index, data=last.Data))
