@@ -58,6 +58,7 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     add("--bump-revision", type=int, metavar="N", help="add exactly N to the highest revision")
     add("--allow-missing-log", action="store_true", help="accept a volume that has lost its log")
     add("--skip-hash-check", action="store_true", help="accept a copy of a database as the snapshot")
+    add("--without-login", action="store_true", help="accept that the cluster loses its authentication")
     add("--image", help="for the Jobs (default: that of the pods)")
     add("--timeout", type=int, default=300, help="seconds for pods to stop or start (default: 300)")
     options = parser.parse_args(words)
@@ -220,6 +221,7 @@ class Recovery:
         self._uploads = f"recovery-upload-{os.urandom(4).hex()}"
         self._uploaded_to = ""
         self._old_cluster = ""
+        self._has_login = False  # on any volume
         self._files: dict[str, Path] = {}
         if options.snapshot:
             self._files["snapshot"] = options.snapshot
@@ -325,6 +327,7 @@ class Recovery:
             flags = format_flags(self._options, ["allow-missing-log"])
             volumes[pod] = self._call(pod, "inspect", ["--dry-run", *flags])
             print(f"{pod}: {volumes[pod].get('summary', 'empty')}", flush=True)
+            self._has_login |= volumes[pod].get("has_login", False)
             self._files[pod] = scratch_dir / pod
             self._files[pod].write_text(json.dumps(volumes[pod]))
         return volumes
@@ -372,7 +375,8 @@ class Recovery:
         options = self._options
         pods = [name for name in self._files if name != "snapshot"]
         peer_url = self._settings["ETCD_INITIAL_ADVERTISE_PEER_URLS"].replace("$(ETCD_NAME)", target)
-        words = [*pods, f"--name={target}", f"--initial-advertise-peer-urls={peer_url}", "--without-login"]
+        words = [*pods, f"--name={target}", f"--initial-advertise-peer-urls={peer_url}"]
+        words += ["--without-login"] if options.without_login or not self._has_login else []
         words += ["--recover"] if options.takes_volume else []
         words += ["--snapshot=snapshot"] if options.snapshot else []
         words += ["--without=archive"] if options.no_backup else []

@@ -190,6 +190,7 @@ RECOVER_FLAGS = (
         "Description of another member, or its directory to set aside or go back too (repeatable)",
     ),
     Flag("require-auth", False, "Build nothing if the cluster would have no authentication"),
+    Flag("without-login", False, "With --in-place, accept that the cluster loses its authentication"),
     Flag("resume-command", "", "For scripts: the command that members name after an interruption"),
     Flag(
         "script", "", "For scripts: the command to print with --choose, --timeline, --go-back and --recover"
@@ -226,7 +227,6 @@ RECOVER_CLUSTER_FLAGS = (
     Flag("recover", False, "Take the best of the members, the archive and the snapshot"),
     Flag("snapshot", "", "Take this snapshot; with --recover, it is one more source"),
     Flag("without", (), "Leave out a member or `archive` (repeatable)"),
-    Flag("without-login", False, "Accept data without authentication, although a root password is set"),
     *(
         flag
         for flag in RECOVER_FLAGS

@@ -24,9 +24,9 @@ def recover(words: Sequence[str], options: Options) -> None:
         script=options.text("script"),
     )
     if options.is_set("dry-run"):
-        preview(names, layout, options, report)
+        preview(names, layout, options, report, options.is_set("without-login"))
     elif options.is_set("set-aside") or options.is_set("in-place"):
-        change_in_place(names, layout, options, report)
+        change_in_place(names, layout, options, report, options.is_set("without-login"))
     else:
         build_elsewhere(without_empty(names), layout, options, report)
 

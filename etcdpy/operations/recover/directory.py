@@ -12,6 +12,7 @@ lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
+from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.paths import is_present
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.operations.backup.applying import offline_state
@@ -28,6 +29,7 @@ from etcdpy.operations.recover import member_log
 from etcdpy.operations.recover.continuation import continued
 from etcdpy.operations.recover.facts import Facts, Fingerprint, Kind
 from etcdpy.operations.recover.source import Loaded, MemberSource
+from etcdpy.operations.root_user import read_switch
 from etcdpy.operations.salvage.log import Log
 from etcdpy.operations.salvage.rebuild import LEASE_TTL_MIN_S, open_database
 from etcdpy.operations.salvage.source import salvaged_data, write_report
@@ -138,6 +140,7 @@ class DirectorySource(MemberSource):
             damage=self._log_damage or self._database_damage,
             is_end_unknown=bool(self._log_damage) and head.applied is None,
             has_disagreement=is_present(layout.snap_dir / DISAGREEMENT_NAME),
+            has_login=tail.auth_enable_index > (head.applied or 0) or _has_stored_login(self._database),
         )
         if _may_hide_force(tail, head):
             damage = facts.damage or "the log has lost its end, which may have removed members"
@@ -328,6 +331,12 @@ def _stored_record(head: _Head) -> MemberRecord | None:
         member_id, _ = IDENTITY_IDS.unpack(head.identity or b"")
         return decode_member(dict(head.small_rows[Bucket.MEMBERS])[format_id(member_id).encode()])
     return None
+
+
+def _has_stored_login(database: Path) -> bool:
+    with suppress(ConfigError):  # `_read_head` has reported the damage
+        return bool(read_switch(database))
+    return False
 
 
 def _without_advice(error: Exception) -> str:

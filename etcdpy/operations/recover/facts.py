@@ -93,6 +93,7 @@ class Facts:
         is_end_unknown: whether it may have data that `entries` do not describe.
         is_unused: whether it is a member that has never received a request or a snapshot.
         has_disagreement: whether the member has recorded that its data differs from another member's.
+        has_login: whether authentication is known to be on. An archive does not show that.
     """
 
     name: str
@@ -115,6 +116,7 @@ class Facts:
     is_end_unknown: bool = False
     is_unused: bool = False
     has_disagreement: bool = False
+    has_login: bool = False
 
     @property
     def last_index(self) -> int:

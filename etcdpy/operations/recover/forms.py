@@ -35,7 +35,9 @@ lazy from etcdpy.server.startup.bootstrap import Layout
 _RESULT_NAME: Final = "result"
 
 
-def preview(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
+def preview(
+    names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport, may_drop_login: bool
+) -> None:
     if options.text("go-back"):
         described = {name: DescriptionSource(name, options) for name in options.texts("other-member")}
         members = {name: source.holdings for name, source in described.items()}
@@ -46,7 +48,7 @@ def preview(names: Sequence[str], layout: Layout, options: Options, report: Reco
             report.end_described(layout, *describe_member(layout, options))
     else:
         names = arguments.without_empty(names)
-        recovery = Recovery(layout, options, report)
+        recovery = Recovery(layout, options, report, may_drop_login)
         with recovery.opened(names, _find_directories(names, layout, options), None):
             recovery.show_description()
             recovery.preview()
@@ -55,7 +57,7 @@ def preview(names: Sequence[str], layout: Layout, options: Options, report: Reco
 
 def build_elsewhere(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
     directories = _find_directories(names, layout, options)
-    recovery = Recovery(layout, options, report)
+    recovery = Recovery(layout, options, report, may_drop_login=True)  # it replaces nothing
     with _spooled_file(layout.data_dir) as details:
         with (
             create_data_directory(layout, directories.values()) as staging,
@@ -65,7 +67,9 @@ def build_elsewhere(names: Sequence[str], layout: Layout, options: Options, repo
         report.end_built(member, details, sys.stdout)
 
 
-def change_in_place(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
+def change_in_place(
+    names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport, may_drop_login: bool
+) -> None:
     back_to = Path(options.text("go-back")).name
     has_task = bool(names or back_to) or options.is_set("set-aside")
     layouts = [layout, *arguments.find_other_members(layout, options)]
@@ -97,7 +101,10 @@ def change_in_place(names: Sequence[str], layout: Layout, options: Options, repo
                 if back_to:
                     _go_back(members, back_to, report)
                 else:
-                    _build_in_place(arguments.without_empty(names), members, options, report, command)
+                    recovery = Recovery(layout, options, report, may_drop_login)
+                    _build_in_place(
+                        recovery, arguments.without_empty(names), members, options, report, command
+                    )
     except OSError as error:
         if error.filename is None and error.strerror and not isinstance(error, BrokenPipeError):
             raise CommandError(f"write {layout.data_dir}: {error.strerror.lower()}") from error
@@ -125,6 +132,7 @@ def _go_back(members: Sequence[StoppedMember], target: str, report: RecoveryRepo
 
 
 def _build_in_place(
+    recovery: Recovery,
     names: Sequence[str],
     members: Sequence[StoppedMember],
     options: Options,
@@ -137,7 +145,6 @@ def _build_in_place(
     kept_name = exchange.new_kept_name()
     kept = exchange.places_of(kept_name) if kept_name else []
     directories = _find_directories(names, target.layout, options)
-    recovery = Recovery(target.layout, options, report)
     scratch_dir = exchange.staging.data_dir
     with (
         exchange.building(kept_name, command),

@@ -14,6 +14,7 @@ from etcdpy.operations.recover.old_members import OldMembers
 from etcdpy.proto import raft_pb2, wal_pb2
 from etcdpy.proto.wire.entry_head import read_entry_head
 from etcdpy.raft.errors import RaftError
+from etcdpy.server.apply.requests import kind_of
 from etcdpy.server.core.member import Identity
 from etcdpy.state.cluster.v2_format import load_store
 from etcdpy.storage import wal
@@ -40,6 +41,7 @@ class Tail:
     committed: int
     entries: dict[int, Fingerprint]
     old_members: OldMembers
+    auth_enable_index: int = 0
 
 
 def read_intact_tail(layout: Layout) -> Tail:
@@ -52,6 +54,7 @@ def read_intact_tail(layout: Layout) -> Tail:
         max(member.hard_state.commit, member.snapshot_index),
         _snapshot_entry(member.snapshot) | fingerprints(member.entries),
         _old_members(member.snapshot, member.entries),
+        max((entry.Index for entry in member.entries if kind_of(entry.Data) == "auth_enable"), default=0),
     )
 
 

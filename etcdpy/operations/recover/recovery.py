@@ -69,16 +69,19 @@ lazy from etcdpy.server.startup.bootstrap import Layout
 
 
 class AuthenticationIsOff(CommandError):
-    """The new cluster would be open, although `--require-auth` forbids that."""
+    """The new cluster would be open, although `--require-auth` is set or the replaced data has a login."""
 
 
 class Recovery:
     """The open sources, and the choice among them. The new member belongs in `layout`."""
 
-    def __init__(self, layout: Layout, options: Options, report: RecoveryReport) -> None:
+    def __init__(
+        self, layout: Layout, options: Options, report: RecoveryReport, may_drop_login: bool
+    ) -> None:
         self._layout = layout
         self._options = options
         self._report = report
+        self._may_drop_login = may_drop_login
         self._sources: dict[str, Source] = {}
         self._directories: list[DirectorySource] = []
         self._descriptions: list[DescriptionSource] = []
@@ -122,14 +125,13 @@ class Recovery:
         is_settled = decision.code is Code.REQUESTED or decision.base is not None
         if isinstance(source, DirectorySource) and source.needs_salvage and not is_settled:
             # Only the salvage itself shows whether it loses data.
-            with (
-                errors_of(source.facts.name),
-                tempfile.TemporaryDirectory() as scratch_dir,
-                source.load(Path(scratch_dir)) as loaded,
-            ):
+            with _loaded_for_trial(source) as loaded:
                 self._check_losses(source, loaded)
-        self._find_scope(None)
-        self._report_omissions(source, decision)
+        login = self._find_login(self._find_scope(None), self._report_omissions(source, decision))
+        # A script sets the other members aside after its dry run, so the refusal has to come now.
+        if login and decision.base is None and not isinstance(source, DescriptionSource):
+            with _loaded_for_trial(source) as loaded:
+                self._check_auth(loaded.data, login)
         if isinstance(source, DescriptionSource) and source.data is not None:
             self._report.show_other_member(source.member_name or f"{source.facts.member_id:x}")
 
@@ -158,9 +160,9 @@ class Recovery:
                 revision = max(self._new_revision(source, loaded.revision), loaded.data.last_record + 1)
                 data = loaded.data if root_hash is None else with_root_password(loaded.data, root_hash)
                 data = self._with_parent_timeline(data, source)
-                has_auth = self._check_auth(data)
                 scope = self._find_scope(staging.data_dir)
                 left_out = self._report_omissions(source, decision)
+                has_auth = self._check_auth(data, self._find_login(scope, left_out))
                 # A snapshot names no timeline. If it replaces other data, it needs no note.
                 is_snapshot = source in self._snapshots
                 if not (scope and scope.replaced) or (
@@ -264,16 +266,25 @@ class Recovery:
             )
             return self._archives[-1]
 
-    def _check_auth(self, data: MemberData) -> bool:
-        """Return whether the data has authentication. Raises CommandError if `--require-auth` needs it."""
+    def _find_login(self, scope: Scope | None, left_out: Mapping[str, int | None]) -> str:
+        """Return the name of replaced data that has a login which the result may lack, or ""."""
+        if scope is None or self._replaced is None or self._may_drop_login:
+            return ""
+        logins = (old.facts for old in (*self._replaced.latest, *scope.replaced) if old.facts.has_login)
+        # A result that has all writes of some data can lack its login only after a later `auth disable`.
+        return next((old.name for old in logins if left_out.get(old.name) != 0 or not old.has_data), "")
+
+    def _check_auth(self, data: MemberData, login: str) -> bool:
+        """Return whether the data has authentication. Raises CommandError if it needs it."""
         switch = dict(data.contents.items(Bucket.AUTH)).get(ENABLED_KEY)
         has_auth = switch == b"\x01"
         will_have_auth = switch is None and any(map(os.environ.get, (PASSWORD, PASSWORD_FILE)))
-        if self._options.is_set("require-auth") and not (has_auth or will_have_auth):
+        if (login or self._options.is_set("require-auth")) and not (has_auth or will_have_auth):
             cause = f"{PASSWORD} is not set" if switch is None else "`auth disable` has turned it off"
+            remedy = f"{login} has a login; to give it up, pass --without-login. " if login else ""
             raise AuthenticationIsOff(
                 f"this data has no authentication, and {cause}. Anyone could use the cluster, so nothing was "
-                f"built. {SEE_RECOVERY}"
+                f"built. {remedy}{SEE_RECOVERY}"
             )
         return has_auth
 
@@ -617,6 +628,16 @@ def _merged(windows: Sequence[range]) -> list[range]:
         else:
             merged.append(window)
     return merged
+
+
+@contextmanager
+def _loaded_for_trial(source: Source) -> Iterator[Loaded]:
+    with (
+        errors_of(source.facts.name),
+        tempfile.TemporaryDirectory() as path,
+        source.load(Path(path)) as loaded,
+    ):
+        yield loaded
 
 
 @contextmanager

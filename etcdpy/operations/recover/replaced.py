@@ -209,7 +209,7 @@ def _read_etcd(layout: Layout, options: Options) -> OldData:
     without_hash = replace(options, values={**options.values, "skip-hash-check": True})
     with _skipping_damage(layout), ExitStack() as stack:
         database = SnapshotSource(str(layout.backend), layout.backend, without_hash, None, stack)
-        facts = replace(facts, revision=database.facts.revision)
+        facts = replace(facts, revision=database.facts.revision, has_login=database.facts.has_login)
         stored = database.read_members(None)
         members = OldMembers(stored.ids | members.ids, stored.peer_urls | members.peer_urls)
     return OldData(facts, members, member, in_use=not is_copy(layout))

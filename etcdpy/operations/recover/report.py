@@ -445,5 +445,6 @@ def _source_fields(source: Facts) -> dict[str, object]:
             "has_disagreement": source.has_disagreement,
             "members": _hexadecimal(source.members),
             "has_data": source.has_data,
+            "has_login": source.has_login,
         }
     return fields

@@ -25,6 +25,7 @@ from etcdpy.operations.salvage.rebuild import LEASE_TTL_MIN_S
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedPut
 from etcdpy.server.apply.requests import decode_entry
+from etcdpy.state.auth.store import ENABLED_KEY
 from etcdpy.state.cluster.v2_format import ClusterState
 from etcdpy.state.mvcc.compaction import SCHEDULED
 from etcdpy.state.mvcc.records import main_of
@@ -72,6 +73,7 @@ class SnapshotSource(Source):
             entries={index: Fingerprint(self._position.term)} if self._position.term else {},
             committed=index,
             is_verified=needs_digest,
+            has_login=(ENABLED_KEY, b"\x01") in self._contents.items(Bucket.AUTH),
         )
 
     def close(self) -> None:
