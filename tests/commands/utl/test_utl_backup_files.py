@@ -312,7 +312,10 @@ def test_missing_decoder_is_explained(utl, monkeypatch):
     assert "`zstd -d`" in refusal(utl, b"\x28\xb5\x2f\xfd" + bytes(100), *RESTORE)
 
 
-@pytest.mark.parametrize("program", ["gzip", "bzip2", "xz", "zstd", "lz4"])
+@pytest.mark.parametrize(
+    "program",
+    ["lz4", *(pytest.param(name, marks=pytest.mark.release) for name in ("gzip", "bzip2", "xz", "zstd"))],
+)
 def test_program_decompresses_if_python_cannot(sample, utl, monkeypatch, program):
     path = installed_program(program)
     monkeypatch.setattr(

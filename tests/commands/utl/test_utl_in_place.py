@@ -492,6 +492,7 @@ def test_a_snapshot_is_not_dismissed_because_of_the_bump_of_an_earlier_recovery(
         assert in_place(utl, "data", "later.db", "--dry-run")["left_out_writes"] == {"later.db": None}
 
 
+@pytest.mark.release
 def test_going_back_to_two_histories_with_one_cluster_id_says_so(utl, data):
     other = copy(data, utl.directory / "other")
     for history_id, directory in enumerate((data, other), 1):
@@ -502,6 +503,7 @@ def test_going_back_to_two_histories_with_one_cluster_id_says_so(utl, data):
     assert any("different histories" in warning for warning in warnings)
 
 
+@pytest.mark.release
 def test_the_directory_of_etcd_is_named_although_its_revision_is_lower(utl, data):
     utl.run_ok("export", "--from=data", "--data-dir=of-etcd")
     in_place(utl, "data")

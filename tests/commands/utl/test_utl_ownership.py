@@ -88,6 +88,7 @@ def test_a_new_member_belongs_to_the_owner_of_its_place(utl, snapshot, tmp_path,
     assert tmp_path.stat().st_uid == 0
 
 
+@pytest.mark.release
 def test_in_a_directory_of_root_the_data_keeps_the_owner_of_its_source(utl, data, tmp_path):
     assert accesses(data) == {(0, 0, 0o600)}
     give(data, PRIVATE)

@@ -158,6 +158,7 @@ def test_snapshot_is_compared_with_the_replayed_revision(scene, utl):
     assert recover(utl, data, scene.new_snapshot).fields["code"] == "snapshot"
 
 
+@pytest.mark.release
 def test_forced_member_conflicts_with_the_archive(scene, utl):
     data = copy(scene.lagging, utl.directory / "data")
     salvaging.serve(data, force_new_cluster=True)
@@ -230,6 +231,7 @@ def test_authentication_is_reported(scene, utl):
     assert "authentication is off" not in output
 
 
+@pytest.mark.release
 def test_foreign_source_is_refused(scene, utl):
     salvaging.serve(utl.directory / "other")
     assert "their cluster ids are" in refusal(utl, scene.archive, "other", scene.key)

@@ -70,6 +70,7 @@ def test_export_marks_the_last_write_of_the_only_voter_as_committed(utl, tmp_pat
     assert exported.hard_state.commit == exported.entries[-1].Index
 
 
+@pytest.mark.release
 def test_etcd_keeps_the_last_write_when_it_forces_a_new_cluster(utl, tmp_path, reference):
     server = Server(reference, tmp_path / "etcd", ["--force-new-cluster"])
     export_after_kill(utl, tmp_path, server.data_directory)

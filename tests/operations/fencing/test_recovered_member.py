@@ -9,7 +9,7 @@ import pytest
 from tests.operations.fencing.hosts import GAVE_WAY, REPORTED, Site, wait_for_archive, with_archive
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 TWO_HOURS_BEHIND = """
@@ -22,7 +22,9 @@ sys.exit(cli.main(sys.argv[1:]))
 """
 
 
-@pytest.mark.parametrize("site", [False, True], ids=["plain", "tls"], indirect=True)
+@pytest.mark.parametrize(
+    "site", [False, pytest.param(True, marks=pytest.mark.release)], ids=["plain", "tls"], indirect=True
+)
 def test_it_is_fenced_if_the_old_cluster_has_a_leader_and_can_join(site):
     recovered, *others = site.members
     site.kill_all()
@@ -36,6 +38,7 @@ def test_it_is_fenced_if_the_old_cluster_has_a_leader_and_can_join(site):
     assert site.count(recovered, "week") == 3
 
 
+@pytest.mark.release
 def test_a_lone_survivor_refuses_only_this_start(site):
     recovered, survivor, _ = site.members
     site.kill_all()
@@ -51,6 +54,7 @@ def test_a_lone_survivor_refuses_only_this_start(site):
     assert site.count(survivor, "first") == 1
 
 
+@pytest.mark.release
 def test_an_empty_bootstrap_does_not_fence_it_and_its_writes_are_reported(tmp_path):
     site, url = with_archive(tmp_path)
     with site:
@@ -71,6 +75,7 @@ def test_an_empty_bootstrap_does_not_fence_it_and_its_writes_are_reported(tmp_pa
         assert "m2 may have 20 writes" in site.findings(recovered)["left-out-writes"]
 
 
+@pytest.mark.release
 def test_the_archive_shows_that_unreachable_members_have_written(tmp_path):
     site, url = with_archive(tmp_path)
     with site:
@@ -90,6 +95,7 @@ def test_the_archive_shows_that_unreachable_members_have_written(tmp_path):
         assert site.count(recovered, "week") == 1
 
 
+@pytest.mark.release
 def test_an_unlisted_archive_does_not_stop_a_recovery_from_an_older_snapshot(tmp_path):
     site, url = with_archive(tmp_path)
     with site:
@@ -105,6 +111,7 @@ def test_an_unlisted_archive_does_not_stop_a_recovery_from_an_older_snapshot(tmp
         assert site.count(recovered, "later") == 0
 
 
+@pytest.mark.release
 def test_of_several_recoveries_the_first_to_start_goes_on(site):
     first, second, third = site.members
     site.kill_all()
@@ -118,6 +125,7 @@ def test_of_several_recoveries_the_first_to_start_goes_on(site):
     assert first.is_running
 
 
+@pytest.mark.release
 def test_an_old_member_with_a_wrong_clock_does_not_stop_it(site):
     recovered, ahead, _ = site.members
     site.stop_member(recovered)
@@ -131,6 +139,7 @@ def test_an_old_member_with_a_wrong_clock_does_not_stop_it(site):
     assert ahead.is_running
 
 
+@pytest.mark.release
 def test_silent_old_urls_do_not_keep_it_from_serving_and_are_not_dialled_again(site):
     recovered, *others = site.members
     site.kill_all()
@@ -154,6 +163,7 @@ def has_caller(listener):
     return True
 
 
+@pytest.mark.release
 def test_an_unrelated_cluster_at_an_old_address_is_left_alone(site):
     recovered, reused, _ = site.members
     site.kill_all()
@@ -167,6 +177,7 @@ def test_an_unrelated_cluster_at_an_old_address_is_left_alone(site):
         assert REPORTED not in site.log(member)
 
 
+@pytest.mark.release
 def test_two_recoveries_that_could_not_reach_each_other_are_found_by_doctor(tmp_path):
     with Site(tmp_path, 2) as site:
         site.begin()
