@@ -1,5 +1,7 @@
 """`--timeline=latest` selects the timeline that began last, unless another one may hold newer data."""
 
+import json
+
 import pytest
 
 from etcdpy.operations.backup import names
@@ -82,6 +84,7 @@ def test_no_other_timeline_becomes_the_latest(archive, reason):
 def test_a_copy_that_an_earlier_release_has_paused_stays_paused():
     stored = b'{"peer_urls": ["http://a:1"], "archived": {"b": 2}, "is_rewound": false, "was_in_use": true}'
     assert SourceCluster.decode(stored) == SourceCluster(["http://a:1"], {"b": 2}, was_in_use=True)
+    assert json.loads(SourceCluster.decode(stored).encode()) == json.loads(stored)  # it needs each field
 
 
 def test_clock_that_is_behind_does_not_make_the_parent_the_latest(archive):

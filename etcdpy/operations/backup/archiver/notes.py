@@ -48,18 +48,19 @@ class SourceCluster(NamedTuple):
     Attributes:
         archived: the highest revision of each timeline that the restore has read.
         was_in_use: the member has found that it runs beside that cluster.
+        is_rewound: unused. A member of 0.11.0 ignores a note without it, and would upload a drill's writes.
     """
 
     peer_urls: list[str]
     archived: dict[str, int]
     was_in_use: bool = False
+    is_rewound: bool = False
 
     @classmethod
     def decode(cls, stored: bytes) -> SourceCluster | None:
         try:
-            fields = json.loads(stored)  # release 0.11.0 has stored one more
-            return cls(*(fields[name] for name in cls._fields))
-        except ValueError, TypeError, KeyError:
+            return cls(**json.loads(stored))
+        except ValueError, TypeError:
             return None
 
     def encode(self) -> bytes:
