@@ -25,6 +25,7 @@ from etcdpy.server.base.extension import Extension
 from etcdpy.server.snapshots import database, describe
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, BackendCorrupt, Bucket
+from etcdpy.storage.backend.buckets import CONSISTENT_INDEX
 from etcdpy.storage.backend.file_check import BadPages, MissingPages
 from etcdpy.storage.backend.read_only import MissingTable, open_read_only
 
@@ -63,6 +64,9 @@ def open_backup(
         open_bbolt = partial(_open_bbolt, checks_digest=checks_digest, releases_pages=releases_pages)
         opener = partial(_open_lmdb, needs_all_writes=needs_all_writes) if is_ours else open_bbolt
         with opener(file, name, needs_digest) as contents:
+            if needs_all_writes and not is_ours:  # etcd's manual restores such a file, so this only warns
+                index = int.from_bytes(dict(contents.items(Bucket.META)).get(CONSISTENT_INDEX, b""))
+                check_against_log(Path(name), index, needs_all_writes=False)
             yield contents
 
 

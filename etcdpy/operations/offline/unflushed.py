@@ -15,7 +15,7 @@ UNCHECKED = "its log cannot be read, and may have writes that the database lacks
 GIVE_UP = "To give them up, use a copy of the file"
 UNFLUSHED = (
     "this database lacks writes that its log has; to keep them, start a member on the data directory, "
-    "or give that directory to `etcdpyutl recover`"
+    "or give that directory to `etcdpyutl recover`, or to `etcdpyutl import` if it is etcd's"
 )
 PACKED = (
     "this file has a member's log, which may have writes that its database lacks. Unpack it, and give the "

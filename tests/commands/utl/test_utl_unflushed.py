@@ -107,3 +107,18 @@ def test_entries_that_another_voter_may_overwrite_stay_uncommitted(is_learner_by
     member = StoppedMember(Identity(1, 9), None, HardState(2, 1, 2), entries)
     members = {id: MemberRecord(id, is_learner=is_learner) for id, is_learner in is_learner_by_id.items()}
     assert _commit_if_only_voter(member, 1, ClusterState(members)).hard_state.commit == commit
+
+
+@pytest.mark.land
+def test_the_database_of_a_killed_etcd_is_restored_with_a_warning(utl, tmp_path, reference):
+    server = Server(reference, tmp_path / "server", ["--backend-batch-interval=1h"])
+    restore = ("snapshot", "restore", "--skip-hash-check", server.data_directory / "member/snap/db")
+    with server, Client(server.endpoint) as client:
+        client.put(b"key", b"only in the log")
+        server.kill()
+    killed = utl.run(*restore, "--data-dir=killed")
+    assert (killed.code, UNFLUSHED in killed.errors) == (0, True)
+    server.start()
+    server.stop()
+    stopped = utl.run(*restore, "--data-dir=stopped")
+    assert (stopped.code, UNFLUSHED in stopped.errors) == (0, False)
