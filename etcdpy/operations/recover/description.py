@@ -186,6 +186,7 @@ def _encode_data(data: OldData, *, has_entries: bool) -> dict[str, Any]:
 def _decode_data(content: Mapping[str, Any], name: str, in_use: bool = False) -> OldData:
     known = {field.name for field in fields(Facts)}  # another release may have more fields, or fewer
     values: dict[str, Any] = {field: value for field, value in content["facts"].items() if field in known}
+    values.setdefault("has_login", True)  # 0.11.0 does not tell, and a wrong "no" would open the cluster
     values |= {field: frozenset(values[field]) for field in _SETS}
     entries = {index: Fingerprint(*entry) for index, *entry in values["entries"]}
     facts = replace(Facts(**values), name=name, kind=Kind.DIRECTORY, entries=entries)

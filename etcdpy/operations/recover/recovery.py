@@ -19,8 +19,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import IO
 
+from etcdpy.config import image_variables
 from etcdpy.config.image_variables import PASSWORD, PASSWORD_FILE
 from etcdpy.foundation.advice import SEE_RECOVERY
+from etcdpy.foundation.paths import is_file
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, SettingError
 from etcdpy.operations.fencing.files import Notes, write_notes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
@@ -207,7 +209,7 @@ class Recovery:
             with errors_of(name):
                 self._directories.append(DirectorySource(name, layout, options, stack))
         others = options.texts("other-member")
-        files = filter(is_description, dict.fromkeys([*names, *others]))
+        files = dict.fromkeys([*filter(is_description, names), *filter(is_file, others)])
         descriptions = [DescriptionSource(name, options) for name in files]
         if options.is_set("in-place"):
             with errors_of(options.text("data-dir")):
@@ -278,10 +280,13 @@ class Recovery:
         """Return whether the data has authentication. Raises CommandError if it needs it."""
         switch = dict(data.contents.items(Bucket.AUTH)).get(ENABLED_KEY)
         has_auth = switch == b"\x01"
-        will_have_auth = switch is None and any(map(os.environ.get, (PASSWORD, PASSWORD_FILE)))
+        variables = {name: os.environ[name] for name in (PASSWORD, PASSWORD_FILE) if name in os.environ}
+        password, unusable = image_variables.read_root_password(variables)
+        will_have_auth = switch is None and bool(password)
         if (login or self._options.is_set("require-auth")) and not (has_auth or will_have_auth):
-            cause = f"{PASSWORD} is not set" if switch is None else "`auth disable` has turned it off"
-            remedy = f"{login} has a login; to give it up, pass --without-login. " if login else ""
+            missing = unusable[0].cause if unusable else f"{PASSWORD} is not set"
+            cause = missing if switch is None else "`auth disable` has turned it off"
+            remedy = f"To give up any login that {login} has, pass --without-login. " if login else ""
             raise AuthenticationIsOff(
                 f"this data has no authentication, and {cause}. Anyone could use the cluster, so nothing was "
                 f"built. {remedy}{SEE_RECOVERY}"

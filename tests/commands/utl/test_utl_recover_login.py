@@ -18,7 +18,7 @@ pytestmark = pytest.mark.land
 
 IN_PLACE = ("--data-dir=data", "--in-place", "--skip-peer-check")
 MEMBER = ("--name=new", "--initial-advertise-peer-urls=http://127.0.0.1:1")
-REFUSAL = "has a login; to give it up, pass --without-login"
+REFUSAL = "has, pass --without-login"
 
 
 @pytest.fixture(scope="module")
@@ -83,6 +83,9 @@ def test_a_root_password_suffices_only_if_it_will_enable_the_login(utl, use, mon
     use("flushed")
     use("disabled", "disabled")
     utl.run_ok("recover", "disabled", "--data-dir=foreign")
+    monkeypatch.setenv("ETCD_ROOT_PASSWORD_FILE", "missing.txt")
+    assert "missing.txt" in refusal(utl, "recover", "old.db", *IN_PLACE)
+    monkeypatch.delenv("ETCD_ROOT_PASSWORD_FILE")
     monkeypatch.setenv("ETCD_ROOT_PASSWORD", "secret")
     assert "`auth disable` has turned it off" in refusal(utl, "recover", "foreign", *IN_PLACE)
     utl.run_ok("recover", "old.db", *IN_PLACE)
@@ -103,6 +106,16 @@ def test_a_description_of_the_previous_release_is_read(utl, use):
     del content["checksum"], content["data"]["facts"]["has_login"]
     path.write_text(json.dumps({"description": content | {"checksum": _checksum(content)}}))
     assert "other.json: intact directory (described)" in utl.run_ok("recover", path.name, "--dry-run")
+    words = ("old.db", path.name, "--choose=old.db", "--new-disk", *MEMBER, f"--other-member={path.name}")
+    assert REFUSAL in refusal(utl, "recover", *words, *IN_PLACE)
+
+
+def test_another_member_that_is_no_description_is_refused(utl, use):
+    use("open")
+    (utl.directory / "other.json").write_text("Error: the member is running")
+    assert "other.json is cut short" in refusal(
+        utl, "recover", "data", *IN_PLACE, "--other-member=other.json"
+    )
 
 
 def test_recover_cluster_prints_the_command_that_accepts_the_loss(utl, use):
