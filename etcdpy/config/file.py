@@ -15,7 +15,7 @@ from typing import Any
 
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import FLAGS
-from etcdpy.config.hints import key_hint, meant_keys, value_hint
+from etcdpy.config.hints import key_hint, meant_keys, misspelt, value_hint
 from etcdpy.config.unmet import EMPTY_ASKS, Request, fitting
 from etcdpy.config.value_types import BOOL, DURATION, BadValue, ConfigError, ValueType, WrongType, json_type
 from etcdpy.config.yaml_text import UNDECODABLE, Document, parse_document
@@ -160,7 +160,7 @@ def _leaves(content: object, prefix: str) -> Iterator[tuple[str, object]]:
 
 
 def _meant_settings(key: str) -> list[str]:
-    name, keys = (None, [key]) if key in KEYS else meant_keys(key, BLOCKS)
+    name, keys = (None, [key]) if key in KEYS else meant_keys(key, BLOCKS, misspelt)
     flags = [KEYS[known][0] for known in keys if known in KEYS]
     # Outside a block, the name of a flag decides between the ports.
     return [name] if name and (not keys or ("/" not in key and name in flags)) else flags

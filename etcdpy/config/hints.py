@@ -1,7 +1,7 @@
 """Hints for configuration mistakes: misspelt names, misplaced keys and values of the wrong type."""
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
 from etcdpy.config import removed_flags
@@ -11,8 +11,13 @@ from etcdpy.config.value_types import BOOL, DURATION, MILLISECONDS, ValueType
 from etcdpy.foundation.durations import NANOSECONDS, parse_duration
 from etcdpy.foundation.similar_names import SUGGESTIONS_MAX, closest_name
 
-# A match can refuse a start, so this is stricter than for the flags of a command.
+# A match may refuse a start (`misspelt`), so this is stricter than for the flags of a command.
 SIMILARITY_MIN = 0.8
+# Above that of `svc` and `srv`, and below that of `status` and `state`.
+WORD_SIMILARITY_MIN = 0.7
+# Without one of these settings, data is exposed. So a name that adds only such words still asks for it.
+PROTECTIONS = "auth|ca-file|crl|allowed|root-password|recipient"
+FILLERS = "(s|enabled?|file|path|tls|auth|user|client|cert|age)*"
 # Keys that appear in the sample config files of older etcd releases, with a hint for each.
 OBSOLETE_KEYS = {
     "debug": "use log-level: debug",
@@ -28,8 +33,8 @@ ALIASES = {
     "root-password": ROOT_PASSWORD,
     "root-password-file": ROOT_PASSWORD,
 }
-# The variables of clients often share a file with those of the server.
-CLIENT_VARIABLES = ("password", "password-file")
+# The variables of clients and of scripts often share a file with those of the server.
+OTHER_VARIABLES = ("password", "password-file", "backup")
 REMOVED = "etcd no longer has this setting; remove it"
 # Flags of other servers and of `etcdpyctl`, with a hint for each group.
 FOREIGN_FLAGS = {
@@ -50,9 +55,29 @@ TYPE_HINTS = {
 }
 
 
+type Match = Callable[[str, Iterable[str]], str | None]
+
+
 def closest(written: str, names: Iterable[str]) -> str | None:
     """Return the name that was probably meant, ignoring case, separators and the prefix `ETCD_`."""
     return closest_name(written, names, SIMILARITY_MIN, _letters)
+
+
+def misspelt(written: str, names: Iterable[str]) -> str | None:
+    """Return the `closest` name, unless `written` has another word, as `backup-hour` for `backup-url`."""
+    if (name := closest(written, names)) is None:
+        return None
+    typed = _letters(written)
+    meant = ""  # both end up with only the words that differ
+    for word in name.split("-"):
+        meant += "" if word in typed else word
+        typed = typed.replace(word, "", 1)
+    if not meant:
+        pattern = f"[a-z]?|{FILLERS}" if re.search(PROTECTIONS, name) else "[a-z]?"
+        return name if re.fullmatch(pattern, typed) else None
+    has_one_wrong = len(typed) == len(meant) and sum(map(str.__ne__, typed, meant)) == 1
+    is_slip = has_one_wrong or sorted(typed) == sorted(meant) or meant.startswith(typed)
+    return name if is_slip or closest_name(typed, [meant], WORD_SIMILARITY_MIN) else None
 
 
 def flag_hint(written: str, names: Collection[str]) -> str:
@@ -69,16 +94,16 @@ def flag_hint(written: str, names: Collection[str]) -> str:
 
 
 def _letters(name: str) -> str:
-    letters = re.sub("[^a-z0-9]", "", name.lower()).replace("directory", "dir")
+    letters = re.sub("[^a-z0-9]", "", name.lower()).replace("directory", "dir").replace("certificate", "cert")
     return letters.removeprefix("etcd").removeprefix("experimental")
 
 
-def meant_setting(variable: str) -> str | None:
+def meant_setting(variable: str, match: Match = closest) -> str | None:
     """Return the setting that an unknown variable resembles. Those of other programs resemble none."""
     if not (prefix := re.match("(ETCD(PY)?|ETDC|ECTD)[-_]", variable, re.IGNORECASE)):
         return None
-    name = closest(variable[prefix.end() :], [*FLAGS, *ALIASES, *CLIENT_VARIABLES, "config-file"])
-    return None if name is None or name in CLIENT_VARIABLES else ALIASES.get(name, name)
+    name = match(variable[prefix.end() :], [*FLAGS, *ALIASES, *OTHER_VARIABLES, "config-file"])
+    return None if name is None or name in OTHER_VARIABLES else ALIASES.get(name, name)
 
 
 def key_hint(key: str, blocks: Collection[str]) -> str:
@@ -100,7 +125,7 @@ def key_hint(key: str, blocks: Collection[str]) -> str:
     return f"did you mean {' or '.join(map(_place, meant))}?"
 
 
-def meant_keys(key: str, blocks: Collection[str]) -> tuple[str | None, list[str]]:
+def meant_keys(key: str, blocks: Collection[str], match: Match = closest) -> tuple[str | None, list[str]]:
     """Return the flag name or bare key that an unknown `block/key` resembles, and its config file keys."""
     block, _, written = key.rpartition("/")
     meanings: dict[str, list[str]] = {}
@@ -108,9 +133,9 @@ def meant_keys(key: str, blocks: Collection[str]) -> tuple[str | None, list[str]
         meanings.setdefault(known.rpartition("/")[2], []).append(known)
     for flag in FLAGS.values():
         meanings.setdefault(flag.name, [flag.file_key] if flag.file_key else [])
-    name = closest(written, [*meanings, *ALIASES])
+    name = match(written, [*meanings, *ALIASES])
     if name is None and block and block not in blocks:  # such as `url` in a block `backup`
-        name = closest(key, FLAGS)
+        name = match(key, FLAGS)
     name = ALIASES.get(name or "", name)
     keys = meanings.get(name or "", [])
     return name, [known for known in keys if known.rpartition("/")[0] == block] or keys

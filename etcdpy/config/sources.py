@@ -19,10 +19,10 @@ from etcdpy.config.flags import (
     PEER_URL_DEFAULT,
     variable_of,
 )
-from etcdpy.config.hints import flag_hint, meant_setting, text_hint
+from etcdpy.config.hints import flag_hint, meant_setting, misspelt, text_hint
 from etcdpy.config.image_variables import ALLOW_NONE
 from etcdpy.config.settings import PEER_TIMEOUT_MIN_S, Config
-from etcdpy.config.unmet import EMPTY_ASKS, Request, fitting, is_on
+from etcdpy.config.unmet import EMPTY_ASKS, ETCD_SOURCES, Request, fitting, is_on
 from etcdpy.config.value_types import BOOL, REPEATED, STRING, BadValue, ConfigError, ValueType
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting, looks_secret
 from etcdpy.foundation.text_input import bare_value, check_variable_names, find_wrapping
@@ -152,7 +152,7 @@ def _unmet_variables(environment: Mapping[str, str], *, has_file: bool) -> Itera
     for variable, text in environment.items():
         if known.get(variable) in EMPTY_ASKS and not text.strip():
             yield _empty_request(known[variable], variable)
-        meant = None if variable in known else meant_setting(variable)
+        meant = None if variable in known else meant_setting(variable, misspelt)
         # A config file that is not read may be the only place that names the data directory.
         name = "data-dir" if meant == CONFIG_FILE and not has_file else meant
         if meant and name and (names := fitting([name], text)):
@@ -179,7 +179,7 @@ def _remove_empty(values: dict[str, Any], path: str) -> Iterator[Request]:
             value = "".join(value).strip()
         if value in ("", (), None, DATA_DIR_DEFAULT):
             del values[name]
-            if name in EMPTY_ASKS:
+            if name in EMPTY_ASKS and not (path and name in ETCD_SOURCES):
                 yield _empty_request(name, f"{FLAGS[name].file_key} in {path}" if path else f"--{name}")
 
 

@@ -11,8 +11,9 @@ from etcdpy.config.value_types import BOOL, ConfigError
 
 # The name of the setting that only variables can give.
 ROOT_PASSWORD = "root-password"
-# These tell a member without data what its cluster is.
-CLUSTER_SOURCES = ("join", "initial-cluster", "discovery-srv", "discovery-endpoints")
+# These tell a member without data what its cluster is. etcd's sample file has blank keys for its own ones.
+ETCD_SOURCES = ("initial-cluster", "discovery-srv", "discovery-endpoints")
+CLUSTER_SOURCES = ("join", *ETCD_SOURCES)
 # A template may have failed to fill in one of these. Any other empty setting is simply unset.
 EMPTY_ASKS = (*CLUSTER_SOURCES, "backup-url", "backup-recipient", "backup-retention")
 _ON = ("true", "t", "1", "yes", "on")

@@ -35,6 +35,18 @@ GROUPS = {
     "peer-ca": "peer-trusted-ca-file=ca.pem",
     "mutual-tls": "+client-pair +client-ca client-cert-auth=true "
     "+peer-pair +peer-ca peer-client-cert-auth=true",
+    "sample": """
+        name=default data-dir= wal-dir= snapshot-count=10000 heartbeat-interval=100 election-timeout=1000
+        quota-backend-bytes=0 listen-peer-urls=http://localhost:2380 listen-client-urls=http://localhost:2379
+        max-snapshots=5 max-wals=5 cors= initial-advertise-peer-urls=http://localhost:2380
+        advertise-client-urls=http://localhost:2379 discovery= discovery-fallback=proxy discovery-proxy=
+        discovery-srv= initial-cluster= initial-cluster-token=etcd-cluster initial-cluster-state=new
+        strict-reconfig-check=false enable-pprof=true +v2-proxy cert-file= key-file= client-cert-auth=false
+        trusted-ca-file= auto-tls=false peer-cert-file= peer-key-file= peer-client-cert-auth=false
+        peer-trusted-ca-file= peer-auto-tls=false self-signed-cert-validity=1 log-level=debug logger=zap
+        log-outputs=[stderr] force-new-cluster=false auto-compaction-mode=periodic
+        auto-compaction-retention='1' cipher-suites=[$ciphers]
+        tls-min-version=TLS1.2 tls-max-version=TLS1.3""",
     "v2-proxy": "proxy='off' proxy-failure-wait=5000 proxy-refresh-interval=30000 proxy-dial-timeout=1000 "
     "proxy-write-timeout=5000 proxy-read-timeout=0",
     # The scripts of Bitnami's image export all of these, also the empty ones.

@@ -22,10 +22,9 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.land
 
-STARTED_IN_CI = ("etcd-sample-config", "bitnami-image-with-password-file")
+STARTED_IN_CI = ("etcd-sample-config-with-the-address-of-the-host", "bitnami-image-with-password-file")
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("name", TABLE)
 def test_the_verdict(tmp_path, monkeypatch, name, size):
@@ -91,7 +90,6 @@ def three_starts(command, row, directory):
     return database
 
 
-@pytest.mark.release
 @NEEDS_NAMESPACE
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=() if name in STARTED_IN_CI else pytest.mark.release) for name in TABLE]

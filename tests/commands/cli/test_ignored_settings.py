@@ -177,7 +177,7 @@ def test_the_variables_of_clients_and_of_kubernetes_ask_for_nothing(harm):
         (REMOTE, "data-dir", ""),
     ],
 )
-def test_empty_means_the_same_in_a_flag_a_variable_and_the_file(harm, others, name, consequence):
+def test_an_empty_setting_stops_only_a_first_start_that_needs_it(harm, others, name, consequence):
     for slip in (
         {"flags": others | {name: ""}},
         {"flags": others, "variables": {variable_of(name): ""}},
@@ -188,8 +188,17 @@ def test_empty_means_the_same_in_a_flag_a_variable_and_the_file(harm, others, na
         {"file": others | {name: "''"}},
     ):
         refusal = harm(**slip)
-        assert consequence in refusal if consequence else not refusal, slip
+        is_as_in_the_sample = name in ("initial-cluster", "discovery-srv") and name in slip.get("file", ())
+        assert consequence in refusal if consequence and not is_as_in_the_sample else not refusal, slip
         assert not harm(**slip, has_data=True)
+
+
+@pytest.mark.parametrize("blank", ["", "''", "~", "' '"])
+def test_a_blank_key_of_etcd_in_the_file_is_unset(harm, blank):
+    file = REMOTE | {"name": "a", "initial-cluster": blank, "discovery-srv": blank}
+    assert not harm(file=file)
+    assert SEPARATE in harm(file=file | {"join": ""})
+    assert SEPARATE in harm(variables={"ETCD_INITIAL_CLUSTER": ""}, file=file)
 
 
 def test_an_empty_backup_url_is_refused_only_if_another_setting_asks_for_a_backup(harm):
