@@ -83,6 +83,7 @@ def measure_base(kind: Kind, directory: Path, flags: list[str], keys: int) -> di
             eventually(lambda: scrape(server.endpoint).value("etcdpy_backup_failures_total"))
             before = peak = memory_bytes(server.pid)["own"]
             archive.unlink()
+            archive.mkdir()
             longest_s, started = 0.0, time.monotonic()
             while not any(archive.glob("*/base/*.json")):
                 sent = time.monotonic()

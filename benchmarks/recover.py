@@ -49,6 +49,7 @@ def write_sources(directory: Path, keys: int) -> None:
                 entries.append(encode_request("put", put.SerializeToString(), number + 1))
             append(directory / member.name, entries)
             cluster.start_member(member)
+        (directory / "archive").mkdir()
         url = (directory / "archive").as_uri()
         cluster.flags = (f"--backup-url={url}",)
         cluster.stop_member(member)

@@ -69,6 +69,7 @@ def log_entries(keys: int, count: int) -> Iterator[tuple[Entry, int]]:
 
 def write_archive(directory: Path, keys: int, count: int, segment_entries: int = SEGMENT_ENTRIES) -> Archive:
     """Write a base and a log into the folder `archive`."""
+    (directory / "archive").mkdir(parents=True, exist_ok=True)
     archive, snapshot = Archive(open_store((directory / "archive").as_uri())), directory / "snapshot"
     archive.create_timeline(TIMELINE)
     write_snapshot(snapshot, keys, 1, VALUE_BYTES)

@@ -97,7 +97,6 @@ spec:
         # Only the first 3 pods add and replace themselves, because scaling down removes no member. A pod that was
         # added with `etcdctl member add` must start with the URLs of all members. The file `force-new-cluster` sets
         # that flag for one start; `force-new-cluster.once` tells the member that the flag is temporary.
-        # A new member would take a missing folder of the backup's claim for an unmounted disk, and wait for it.
         command:
         - sh
         - -euc
@@ -109,8 +108,6 @@ spec:
             export ETCD_FORCE_NEW_CLUSTER=true
           fi
           if ! ls "$ETCD_DATA_DIR"/member/wal/*.wal >/dev/null 2>&1; then
-            archive=$(env printf %b "$(printf %s "${ETCD_BACKUP_URL:-}" | sed 's|^file://||; s|%|\\x|g')") || archive=
-            case $archive in /backup/*) mkdir -p -m 700 "$archive" || true; esac
             members=$(ETCDCTL_ENDPOINTS=https://etcd-client.etcd.svc:2379 etcdctl member list || true)
             case $members in *"unstarted, , $ETCD_INITIAL_ADVERTISE_PEER_URLS,"*)
               export ETCD_INITIAL_CLUSTER_STATE=existing

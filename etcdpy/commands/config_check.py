@@ -46,6 +46,8 @@ lazy from etcdpy.config.settings import Config
 lazy from etcdpy.config.sources import DeferredLog
 lazy from etcdpy.operations import root_user
 lazy from etcdpy.operations.backup.archiver import service
+lazy from etcdpy.operations.backup.directory_store import check_root
+lazy from etcdpy.operations.backup.errors import StoreError
 lazy from etcdpy.operations.join.cluster_api import ClusterApi
 lazy from etcdpy.operations.join.founding import founding_cluster
 lazy from etcdpy.operations.recover.member_log import read_own_record
@@ -151,10 +153,10 @@ def _check_backup(config: Config, found: Findings) -> None:
     found.warnings += service.find_warnings(config, service.open_archive(config))
     if (directory := service.directory_of(config)) is not None:
         _check_writable("--backup-url", directory, found)
-        may_found = config.refuse_empty_bootstrap and not config.is_joining and not _has_data(config)
-        is_prepared = bootstrap.is_prepared(bootstrap.layout(config))
-        if may_found and not is_prepared and (problem := service.missing_directory(config)):
-            found.warnings.append(f"a new cluster would wait for its backup: {problem}")
+        try:
+            check_root(directory)
+        except StoreError as error:
+            found.warnings.append(f"the backup, and a new cluster, would wait for the archive: {error}")
 
 
 def _check_writable(flag: str, path: Path, found: Findings, *, names_file: bool = False) -> None:

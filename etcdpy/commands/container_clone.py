@@ -6,12 +6,14 @@ So a clone can get new, empty volumes, and two clones can get the same. The clon
     clone.id   the clone's random id, and then those of the clones whose volumes it has taken over
     clone.new  exists if the clone has had no cluster before that id
     PROJECT    an empty file for each project whose volumes it has used. Its time is the last use
+    archive.N  an empty file for each directory of an archive that it has used
 
 Each volume has the id in its file `.clone`. As a program, this checks and marks the volume for `restore.sh`.
 """
 
 import os
 import sys
+import zlib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -90,6 +92,17 @@ def claim_volume(
             _write(volume / CLONE_MARK, f"{memory.ids[0]}\n")
     except OSError as error:  # a full or read-only disk must not stop a member that may use its volume
         sys.stderr.write(f"warning: cannot note that this clone uses the volumes of {project}: {error}\n")
+
+
+def install_archive(archive: Path) -> None:
+    """Create an archive's directory at its first use. If it is missing later, its disk is not mounted."""
+    note = MEMORY / f"archive.{zlib.crc32(bytes(archive)):08x}"
+    try:
+        if is_directory(MEMORY) and not is_present(note):
+            archive.mkdir(parents=True, exist_ok=True)
+            _write(note, "")
+    except OSError as error:  # a member with data must start without its backup
+        sys.stderr.write(f"warning: cannot set up the archive: {error}\n")
 
 
 def _describe_other_clone(project: str, clone_id: str) -> ConfigError:

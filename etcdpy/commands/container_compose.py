@@ -197,13 +197,12 @@ def _own_files(config: Config) -> Iterator[Path]:
     """Yield the data and the archive. The archive's directory may also have other files of the host."""
     trees = [config.data_dir, *filter(None, [config.wal_dir])]
     if config.backup_url and (archive := directory_of(config)) is not None:
+        if archive.is_relative_to(BACKUP):
+            container_clone.install_archive(archive)
         if is_directory(archive):
             yield archive
             trees += [path for path in archive.iterdir() if TIMELINE_ID.fullmatch(path.name)]
             trees += [archive / ENCRYPTED, archive / PROBE_NAME]
-        elif archive.is_relative_to(BACKUP):
-            archive.mkdir(parents=True, exist_ok=True)
-            yield archive
     for tree in trees:
         yield tree
         with suppress(PermissionError):  # on NFS, root may see less than the user

@@ -75,7 +75,7 @@ def misspelt(written: str, names: Iterable[str]) -> str | None:
     if not meant:
         pattern = f"[a-z]?|{FILLERS}" if re.search(PROTECTIONS, name) else "[a-z]?"
         return name if re.fullmatch(pattern, typed) else None
-    has_one_wrong = len(typed) == len(meant) and sum(map(str.__ne__, typed, meant)) == 1
+    has_one_wrong = len(typed) == len(meant) and sum(map(str.__ne__, typed, meant, strict=True)) == 1
     is_slip = has_one_wrong or sorted(typed) == sorted(meant) or meant.startswith(typed)
     return name if is_slip or closest_name(typed, [meant], WORD_SIMILARITY_MIN) else None
 

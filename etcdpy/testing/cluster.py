@@ -170,8 +170,7 @@ class Cluster:
     def launch(self, member: ClusterMember) -> None:
         """Start the process of one member, without waiting for it."""
         assert not member.is_running, f"{member.name} runs already"
-        # Otherwise a member with a new archive directory takes its disks for unmounted.
-        self._data_directory(member).mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.directory.mkdir(parents=True, exist_ok=True)
         if self._starter is not None:
             arguments = [*self._arguments(member), *self.flags]
             member.process = self._starter.launch(

@@ -73,10 +73,7 @@ class Pod:
         """Take the command and the variables for the next start from a container's specification."""
         self._container = container
         variables = environment(container, self.name)
-        self._command = [
-            expand(part, variables).replace("/backup/", f"{self.data.parent}/backup/")
-            for part in container["command"]
-        ]
+        self._command = [expand(part, variables) for part in container["command"]]
         self._variables = {name: self._with_own_paths(value) for name, value in variables.items()}
         self._environment = clean_environment(PATH=self._path) | self._variables
 

@@ -288,3 +288,10 @@ def test_alerts_select_only_their_release(tmp_path):
         assert not METRIC.search(re.sub(rf'\w+{{job="{job}"', "", rule["expr"]))
     (tmp_path / "rules.yml").write_text(yaml.safe_dump(spec))
     promtool("check", "rules", tmp_path / "rules.yml")
+
+
+def test_a_job_creates_the_folder_of_the_archive_and_no_member_does():
+    rendered = render(backup={"url": "file:///backup/of%20us", "existingClaim": "archive"})
+    assert container_of(rendered, "Job")["command"] == ["mkdir", "-p", "-m", "700", "/backup/of us"]
+    assert pod_of(rendered, "Job")["securityContext"] == pod_of(rendered)["securityContext"]
+    assert "mkdir" not in str(container_of(rendered)["command"])

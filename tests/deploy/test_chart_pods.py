@@ -189,8 +189,11 @@ def test_snapshot_of_etcd_moves_keys_and_users(install, tmp_path):
     assert release.etcdctl("user", "list").split() == ["app", "root"]
 
 
-def test_first_start_creates_a_folder_in_the_claim_of_the_backup(install, tmp_path):
-    release = install(1, backup={"url": "file:///backup/of%20us/etcd", "existingClaim": "archive"})
+def test_the_installation_creates_a_folder_in_the_claim_of_the_backup(install, tmp_path):
+    backup = {"url": "file:///backup/of%20us/etcd", "existingClaim": "archive"}
+    command = container_of(render(backup=backup), "Job")["command"]
+    subprocess.run([part.replace("/backup/", f"{tmp_path}/backup/") for part in command], check=True)
+    release = install(1, backup=backup)
     release.etcdctl("put", "key", "archived")
     drill.wait_until_archived((tmp_path / "backup/of us/etcd").as_uri(), 2)
 

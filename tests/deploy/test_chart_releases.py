@@ -110,6 +110,14 @@ def test_resize_needs_a_confirmation_also_after_an_uninstall(space):
     space.apply("replicaCount=5,confirmedMembers=5")
 
 
+def test_the_folder_of_the_archive_is_created_only_for_a_new_url(space):
+    def has_job(folder):
+        space.apply(f"backup.existingClaim=archive,backup.url=file:///backup/{folder}", "--no-hooks")
+        return "kind: Job" in space.helm("get", "hooks", "etcd")
+
+    assert [has_job(folder) for folder in ("a", "a", "b", "")] == [True, False, True, False]
+
+
 def test_only_a_running_cluster_shrinks(space):
     space.apply()
     space.helm("uninstall", "etcd")

@@ -224,6 +224,7 @@ def test_cluster_is_restored_from_its_archive(
     pods: list[Pod], client: Client, application: Application, tmp_path: Path
 ) -> None:
     private, public = generate_identity()
+    (tmp_path / "archive").mkdir()
     secret = {"ETCD_BACKUP_URL": (tmp_path / "archive").as_uri(), "ETCD_BACKUP_RECIPIENT": public}
     for pod in pods[:3]:
         pod.stop()

@@ -11,6 +11,7 @@ from etcdpy.foundation import fsync
 from etcdpy.foundation.paths import is_directory, is_present
 from etcdpy.foundation.private_files import open_private
 from etcdpy.foundation.systems.files import UNSUPPORTED
+from etcdpy.foundation.systems.shells import POSIX_SHELL
 from etcdpy.operations.backup.errors import MissingError, StoreError, UnavailableError
 
 # A file that is being written is named NAME + this marker + a random number.
@@ -21,12 +22,17 @@ _TRANSIENT: Final = (errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.EAGAIN, err
 
 
 class DirectoryStore:
-    """A `Store` on a file system with hard links. Linking is atomic, and fails if the name exists."""
+    """A `Store` on a file system with hard links. Linking is atomic, and fails if the name exists.
+
+    The root is missing while its disk is not mounted, so no write creates it. With `must_exist`, reads fail
+    then too, instead of finding nothing.
+    """
 
     is_remote = False
 
-    def __init__(self, root: Path, url: str = "") -> None:
+    def __init__(self, root: Path, url: str = "", *, must_exist: bool = False) -> None:
         self._root = root.absolute()
+        self._must_exist = must_exist
         self.url = url or self._root.as_uri()
 
     def create(self, name: str, data: bytes) -> bool:
@@ -46,7 +52,11 @@ class DirectoryStore:
     def upload(self, name: str) -> _FileUpload:
         path = self._root / name
         with _explained("write", path):
-            _make_directory(path.parent)
+            check_root(self._root)
+            for folder in reversed(path.parents[: name.count("/")]):
+                if not is_directory(folder):
+                    folder.mkdir(mode=0o700, exist_ok=True)
+                    fsync.sync_name(folder)
             return _FileUpload(path)
 
     def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
@@ -59,6 +69,8 @@ class DirectoryStore:
                     rest = max(os.fstat(file.fileno()).st_size - start, 0)
                     return file.read(rest if length is None else min(length, rest))
             except (*_ABSENT, IsADirectoryError):
+                if self._must_exist:
+                    check_root(self._root)
                 raise MissingError(name) from None
 
     def files(self, folder: str, after: str = "") -> Iterator[str]:
@@ -86,8 +98,11 @@ class DirectoryStore:
                     path.parent.rmdir()
 
     def _entries(self, directory: Path) -> Iterator[os.DirEntry[str]]:
-        with _explained("list", directory), suppress(FileNotFoundError), os.scandir(directory) as entries:
-            yield from entries
+        with _explained("list", directory):
+            with suppress(FileNotFoundError), os.scandir(directory) as entries:
+                yield from entries
+            if self._must_exist:
+                check_root(self._root)
 
 
 class _FileUpload:
@@ -125,6 +140,13 @@ class _FileUpload:
             self.path.unlink()
 
 
+def check_root(root: Path) -> None:
+    """Raise StoreError if the directory of an archive is missing."""
+    if not is_present(root):
+        command = POSIX_SHELL.command(["mkdir", "-p", "-m", "700", str(root)])
+        raise StoreError(f"{root} does not exist. Mount its disk, or for a new archive run `{command}`")
+
+
 def _link(source: Path, target: Path) -> bool:
     try:
         os.link(source, target)
@@ -135,15 +157,6 @@ def _link(source: Path, target: Path) -> bool:
             raise StoreError(f"cannot write {target}: its file system has no hard links") from error
         raise
     return True
-
-
-def _make_directory(path: Path) -> None:
-    if not is_directory(path):
-        _make_directory(path.parent)
-        if is_present(path) and not is_directory(path):
-            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR))
-        path.mkdir(mode=0o700, exist_ok=True)
-        fsync.sync_name(path)
 
 
 @contextmanager

@@ -65,10 +65,12 @@ class Upload(Protocol):
         """Remove what was written, as far as possible. Never raises."""
 
 
-def open_store(url: str) -> Store:
+def open_store(url: str, *, must_exist: bool = False) -> Store:
     """Return the store of a URL without contacting or creating it. Raises SettingError."""
     location = parse_url(url)
-    return ObjectStore(location) if location.is_remote else DirectoryStore(Path(location.path), location.url)
+    if location.is_remote:
+        return ObjectStore(location)
+    return DirectoryStore(Path(location.path), location.url, must_exist=must_exist)
 
 
 def check_conditional_creation(store: Store) -> None:

@@ -202,11 +202,6 @@ def check_is_usable(where: Layout) -> None:
         )
 
 
-def is_prepared(where: Layout) -> bool:
-    """Whether the data directory exists, and no start has made it. Its volume is then probably mounted."""
-    return is_directory(where.data_dir) and not is_present(where.data_dir / "member")
-
-
 def list_renamed(data_dir: Path, pattern: str) -> list[Path]:
     """Return the directories beside a data directory that have its name, followed by `pattern`."""
     with suppress(PermissionError):  # a member may own a directory inside one that it cannot list

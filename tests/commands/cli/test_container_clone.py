@@ -130,3 +130,15 @@ def test_check_notes_nothing(clone):
 def test_unreadable_mark_is_not_taken_for_none(clone):
     (clone.volume("a") / ".clone").mkdir()
     assert "cannot tell whose volume this is" in clone.refusal("a")
+
+
+def test_the_directory_of_an_archive_is_created_only_once(clone, tmp_path):
+    clone.start("first")
+    archive = tmp_path / "backup/of/us"
+    container_clone.install_archive(archive)
+    archive.rmdir()  # as if its disk were not mounted
+    container_clone.install_archive(archive)
+    assert not archive.exists()
+    container_clone.install_archive(tmp_path / "backup/other")
+    assert (tmp_path / "backup/other").is_dir()
+    clone.start("first")

@@ -5,10 +5,13 @@ Entry N gives revision N and is applied at second N.
 
 import hashlib
 import json
+from pathlib import Path
 
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import TimelineCatalog
+from etcdpy.operations.backup.directory_store import DirectoryStore
 from etcdpy.operations.backup.format import BaseState, Mark, Timeline
+from etcdpy.operations.backup.location import parse_url
 from etcdpy.operations.backup.retention import Retention
 from etcdpy.raft.messages import Entry
 from tests.simulation.memory_store import MemoryStore
@@ -23,6 +26,8 @@ class History:
 
     def __init__(self, store=None, timeline_id=TIMELINE_ID, *, salt=b"value", start=None, **keys):
         self.store = MemoryStore() if store is None else store
+        if isinstance(self.store, DirectoryStore):
+            Path(parse_url(self.store.url).path).mkdir(0o700, parents=True, exist_ok=True)
         self.archive = Archive(self.store, **keys)
         self.id = timeline_id
         usual = {"cluster_id": 0xC1, "created_ns": 0, "reason": "first start"}

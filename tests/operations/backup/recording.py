@@ -82,6 +82,7 @@ class Recording:
 
         `changes` may have `cluster_id`, and `gap`: a Gap that ends at the last base.
         """
+        directory.mkdir(parents=True, exist_ok=True)
         archive = Archive(open_store(directory.as_uri()), recipients=recipients)
         cluster_id, gap = changes.get("cluster_id", self.cluster_id), changes.get("gap")
         timeline = Timeline(

@@ -47,7 +47,7 @@ def patient_stop(monkeypatch):
 @asynccontextmanager
 async def running(tmp_path, *, joins_jobs=True, **settings):
     settings = {"backup_url": f"file://{tmp_path}/archive", "backup_interval_s": 0.1, **settings}
-    settings["refuse_empty_bootstrap"] = False  # the archive's directory is new
+    (tmp_path / "archive").mkdir(exist_ok=True)
     config = replace(Config.for_test(tmp_path / "data"), unsafe_no_fsync=True, bcrypt_cost=4, **settings)
     async with embed.member(config) as server:
         with Client(server.client_urls[0].removeprefix("http://")) as client:
@@ -190,7 +190,7 @@ def test_a_hanging_store_delays_neither_writes_nor_the_stop(tmp_path, monkeypatc
     finally:
         released.set()
         join_jobs()
-    assert not (tmp_path / "archive").exists()
+    assert not list(tmp_path.glob("archive/*"))
 
 
 def test_a_base_that_is_cancelled_before_its_first_piece_opens_no_file(tmp_path, monkeypatch):
@@ -305,7 +305,7 @@ def test_recipients_add_up_and_the_retention_takes_days(tmp_path):
         ("--backup-url=file:///dev/null/archive", "error: --backup-url: /dev/null is not a directory"),
         ("--backup-url=file://{data}/archive", "warning: the backup is in the data directory"),
         ("--backup-url=s3://bucket?endpoint=http://127.0.0.1:1", "warning: the backup is not encrypted"),
-        ("--backup-url=file://{data}-archive", "warning: a new cluster would wait for its backup"),
+        ("--backup-url=file://{data}-archive", "warning: the backup, and a new cluster, would wait"),
         ("--backup-url=", "warning: no backup is made"),
         ("--backup-recipient=age1wrong", "error: --backup-recipient: "),
         ("--backup-recipient=", "error: --backup-recipient is empty"),
@@ -354,7 +354,7 @@ def test_a_member_with_a_wrong_recipient_does_not_start(tmp_path):
 
     with pytest.raises(ConfigError, match="--backup-recipient"):
         asyncio.run(run())
-    assert not list(tmp_path.iterdir())
+    assert not (tmp_path / "data").exists()
 
 
 @pytest.mark.release

@@ -58,7 +58,7 @@ def test_forgotten_flags_are_reported_until_they_are_confirmed(candidate, tmp_pa
     assert run(candidate, tmp_path, "--backup-url=none")[0] == []
     for _ in range(2):
         assert run(candidate, tmp_path, elsewhere)[0] == ["backup-recipient", "backup-retention"]
-    assert not (tmp_path / "archive2").exists()
+    assert not list(tmp_path.glob("archive2/*"))
     assert run(candidate, tmp_path, elsewhere, "--backup-recipient=none", "--backup-retention=7d")[0] == []
 
 
@@ -69,7 +69,7 @@ def test_a_restored_member_knows_its_parent_its_encryption_and_its_retention(can
     assert ENCRYPTED in drill.run_utl("backup", *restore).output
     lost, log = run(candidate, tmp_path / "new", f"--backup-url={url}2")
     assert (lost, PAUSED in log) == (["backup-recipient", "backup-retention"], True)
-    assert not (tmp_path / "archive2").exists()
+    assert not list(tmp_path.glob("archive2/*"))
     assert run(candidate, tmp_path / "new", f"--backup-url={url}2", ENCRYPTED)[0] == ["backup-retention"]
     (old,), (new,) = (drill.backup_json("list", one)["timelines"] for one in (url, f"{url}2"))
     assert (new["parent"], new["reason"]) == (old["id"], "a restore that was not in place")

@@ -46,7 +46,8 @@ def s3():
 def store(request, tmp_path):
     if request.param == "s3":
         return open_store(request.getfixturevalue("s3").url(f"all clusters/{uuid4().hex}"))
-    return MemoryStore() if request.param == "memory" else open_store((tmp_path / "a b/new").as_uri())
+    (tmp_path / "a b").mkdir()
+    return MemoryStore() if request.param == "memory" else open_store((tmp_path / "a b").as_uri())
 
 
 def test_files_are_created_once_read_listed_and_deleted(store):
@@ -157,13 +158,29 @@ def test_a_store_that_overwrites_is_noticed(monkeypatch):
 def test_a_directory_is_private_whatever_the_umask(tmp_path):
     before = os.umask(0)
     try:
-        history = History(open_store(str(tmp_path / "a/b")))
+        history = History(open_store(str(tmp_path)))
         history.base(5, v2_data=b"v2")
         history.segment(6, 7)
     finally:
         os.umask(before)
     modes = {(path.is_dir(), stat.S_IMODE(path.stat().st_mode)) for path in tmp_path.rglob("*")}
     assert modes == {(True, 0o700), (False, 0o600)}
+
+
+def test_a_missing_root_is_never_created_and_is_not_empty_for_a_member(tmp_path):
+    tool = open_store(str(tmp_path / "unmounted"))
+    member = open_store(tool.url, must_exist=True)
+    for attempt in (
+        lambda: tool.create("probe", b""),
+        lambda: tool.upload("t/base/1"),
+        lambda: member.read("t/timeline.json"),
+        lambda: list(member.sizes("t/log")),
+        member.folders,
+    ):
+        with pytest.raises(StoreError, match=r"unmounted does not exist\. Mount its disk"):
+            attempt()
+    assert tool.folders() == []
+    assert not list(tmp_path.iterdir())
 
 
 def test_a_file_in_place_of_the_directory_is_named(tmp_path):

@@ -73,7 +73,8 @@ def main() -> None:
     DIRECTORY.mkdir(exist_ok=True)
     with (
         tempfile.TemporaryDirectory() as directory,
-        Cluster(Path(directory), flags=[f"--backup-url={Path(directory, 'backup').as_uri()}"]) as cluster,
+        tempfile.TemporaryDirectory() as archive,
+        Cluster(Path(directory), flags=[f"--backup-url={archive}"]) as cluster,
     ):
         with cluster.client() as client:
             revision = fill(client)

@@ -53,6 +53,21 @@ def test_a_store_that_fails_and_returns(candidate, tmp_path, ctl, monkeypatch):
         assert about_backup(wait_for(stage, arguments, reaches(3))) == {"backup-lost-files"}
 
 
+def test_an_unmounted_archive_is_reported_until_it_returns(candidate, tmp_path, ctl):
+    archive, away = tmp_path / "archive", tmp_path / "away"
+    with ExitStack() as stack:
+        stage = Stage(Shared(candidate, tmp_path, stack), tmp_path, stack, ctl)
+        server = stage.server(OFTEN, f"--backup-url={archive.as_uri()}")
+        wait_for(stage, [server.endpoint], reaches(1))
+        server.stop()
+        archive.rename(away)
+        server.start()
+        wait_for(stage, [server.endpoint], lambda report: about_backup(report) == {"backup-failing"})
+        eventually(lambda: "Mount its disk" in server.log)
+        away.rename(archive)
+        wait_for(stage, [server.endpoint], lambda report: not about_backup(report))
+
+
 @pytest.mark.parametrize("release", ["3.7", pytest.param("3.6", marks=pytest.mark.release)])
 def test_a_learner_that_archives_a_cluster_of_etcd(release, candidate, tmp_path, ctl):
     url = (tmp_path / "archive").as_uri()

@@ -156,6 +156,7 @@ def test_an_unreadable_archive_is_tried_again(members, joins):
     assert ALLOW in members.log(member)
     assert not members.has_data(member)
     (members.directory / "archive").unlink()
+    (members.directory / "archive").mkdir()
     members.ready(member)
 
 
@@ -226,12 +227,15 @@ def test_a_member_that_was_restored_from_an_older_snapshot_is_not_reported(membe
 def test_a_member_whose_disks_are_both_unmounted_waits_also_after_a_restart(members, joins):
     member, flags = alone(members, joins)
     archive = members.directory / "archive"
-    flags = (*flags, f"--data-dir={members.directory}/unmounted/data")
+    members.run(member, *flags)
+    archive_a_key(members, member)
+    members.lose_data(member)
+    shutil.rmtree(archive)
     for _ in range(2):
         members.kill(member)
         members.run(member, *flags)
         members.wait_for(member, f"mkdir -p -m 700 {archive}")
         assert not archive.exists()
-        assert not (members.directory / "unmounted/data/member/wal").exists()
+        assert not members.has_data(member)
     archive.mkdir()
     archive_a_key(members, member)

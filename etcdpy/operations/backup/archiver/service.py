@@ -12,8 +12,6 @@ from typing import cast
 from etcdpy.api.callbacks import result_of
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import duration_text
-from etcdpy.foundation.paths import is_present
-from etcdpy.foundation.systems.shells import POSIX_SHELL
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.archiver.archiver import Archiver
 from etcdpy.operations.backup.archiver.environment import Environment
@@ -27,7 +25,7 @@ from etcdpy.operations.backup.store import open_store
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.base.platform import MemberLoop, Platform
 from etcdpy.server.space.thresholds import PLENTY_BYTES
-from etcdpy.server.startup.bootstrap import is_prepared, layout
+from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage.backend.volume import volume_of
 from etcdpy.storage.wal import SEGMENT_BYTES, EntryUnavailable
 lazy from etcdpy.api.rpc.grpc.router import Method
@@ -55,8 +53,6 @@ class Backup:
     def __init__(self, config: Config, log: Logger) -> None:
         archive = open_archive(config)
         self._archive = archive
-        self._config = config
-        self._needs_directory = not is_prepared(layout(config))  # the lock will create the data directory
         retention = duration_text(config.backup_retention_s)
         recipients = list(archive.recipients.names)
         log.info("backup is enabled", url=archive.store.url, retention=retention, recipients=recipients)
@@ -65,13 +61,7 @@ class Backup:
 
     async def find_data(self) -> str | Exception:
         """Return the id of a timeline that has data, "" if there is none, or the error."""
-
-        def read() -> str:
-            if self._needs_directory and (problem := missing_directory(self._config)):
-                raise StoreError(problem)
-            return find_data(self._archive)
-
-        return await _read_in_thread(read)
+        return await _read_in_thread(partial(find_data, self._archive))
 
     async def read_revisions(self, timeline_ids: Collection[str]) -> dict[str, int]:
         """Return the last revision of each of these timelines, or nothing if the archive cannot be read."""
@@ -138,7 +128,7 @@ def open_archive(config: Config) -> Archive:
     try:
         recipients = Recipients(config.backup_recipient)
         flag = "--backup-url"
-        return Archive(open_store(config.backup_url), recipients=recipients)
+        return Archive(open_store(config.backup_url, must_exist=True), recipients=recipients)
     except SettingError as error:
         raise ConfigError(f"{flag}: {error}") from None
 
@@ -147,15 +137,6 @@ def directory_of(config: Config) -> Path | None:
     """Return the directory of the archive, or None if the archive is remote."""
     location = parse_url(config.backup_url)
     return None if location.is_remote else Path(location.path).absolute()
-
-
-def missing_directory(config: Config) -> str:
-    """Return an error text if the archive's directory is missing, as it is while its disk is not mounted."""
-    directory = directory_of(config)
-    if directory is None or is_present(directory):
-        return ""
-    command = POSIX_SHELL.command(["mkdir", "-p", "-m", "700", str(directory)])
-    return f"{directory} does not exist. Mount its disk, or for a new archive run `{command}`"
 
 
 def find_warnings(config: Config, archive: Archive) -> list[str]:
