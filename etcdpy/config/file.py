@@ -16,7 +16,7 @@ from typing import Any
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.hints import key_hint, meant_keys, misspelt, value_hint
-from etcdpy.config.unmet import EMPTY_ASKS, Request, fitting
+from etcdpy.config.unmet import EMPTY_ASKS, UNEXPANDED, Request, fitting
 from etcdpy.config.value_types import BOOL, DURATION, BadValue, ConfigError, ValueType, WrongType, json_type
 from etcdpy.config.yaml_text import UNDECODABLE, Document, parse_document
 from etcdpy.foundation.paths import read_small_file
@@ -190,7 +190,7 @@ def _doubt(value_type: ValueType[Any], value: object) -> str:
         return f"the unit is nanoseconds; write {value}000000000 for {value}s"
     if isinstance(value, str) and value.startswith(("\u201c", "\u2018", "\xa0")):
         return "curved quotes and no-break spaces are part of the value; use straight quotes and spaces"
-    if isinstance(value, str) and value.startswith(("~/", "$HOME", "${")):
+    if isinstance(value, str) and re.search(UNEXPANDED, value):
         return "~ and $ are not expanded; write the whole value"
     return ""
 

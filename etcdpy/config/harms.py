@@ -16,7 +16,7 @@ from pathlib import Path
 
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.image_variables import ALLOW_NONE, PASSWORD
-from etcdpy.config.unmet import CLUSTER_SOURCES, ROOT_PASSWORD
+from etcdpy.config.unmet import CLUSTER_SOURCES, PLACE, ROOT_PASSWORD
 from etcdpy.config.value_types import ConfigError
 lazy from etcdpy.config.settings import Config
 
@@ -88,6 +88,8 @@ def _open_store(config: Config, *, has_data: bool, is_known: bool) -> Iterator[C
 
 
 def _first_start(config: Config) -> Iterator[ConfigError]:
+    for request in config.requests(PLACE):
+        yield request.refusal("data would go to another place")
     for name, directory in (("data-dir", config.data_dir), ("wal-dir", config.wal_dir)):
         for request in config.requests(name):
             if Path(request.value) != directory:

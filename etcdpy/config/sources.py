@@ -6,6 +6,7 @@ exist until the settings are loaded, so log messages are collected as `DeferredL
 """
 
 import os
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -22,7 +23,7 @@ from etcdpy.config.flags import (
 from etcdpy.config.hints import flag_hint, meant_setting, misspelt, text_hint
 from etcdpy.config.image_variables import ALLOW_NONE
 from etcdpy.config.settings import PEER_TIMEOUT_MIN_S, Config
-from etcdpy.config.unmet import EMPTY_ASKS, ETCD_SOURCES, Request, fitting, is_on
+from etcdpy.config.unmet import EMPTY_ASKS, ETCD_SOURCES, PLACE, PLACES, UNEXPANDED, Request, fitting, is_on
 from etcdpy.config.value_types import BOOL, REPEATED, STRING, BadValue, ConfigError, ValueType
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting, looks_secret
 from etcdpy.foundation.text_input import bare_value, check_variable_names, find_wrapping
@@ -122,6 +123,7 @@ def load(
         # The empty value selects the default, `*`. If that counted as a choice, it would admit all web pages.
         del values["host-whitelist"]
     unmet += _remove_empty(values, path)
+    unmet += _unexpanded_places(values)
     explicit = frozenset(values)
     values, warnings = removed_flags.replace_removed(values)
     warnings += [
@@ -181,6 +183,14 @@ def _remove_empty(values: dict[str, Any], path: str) -> Iterator[Request]:
             del values[name]
             if name in EMPTY_ASKS and not (path and name in ETCD_SOURCES):
                 yield _empty_request(name, f"{FLAGS[name].file_key} in {path}" if path else f"--{name}")
+
+
+def _unexpanded_places(values: Mapping[str, Any]) -> Iterator[Request]:
+    for name in PLACES if "data-dir" in values else (*PLACES, "name"):
+        text = str(values.get(name, ""))
+        if re.search(UNEXPANDED, text) and not os.path.lexists(text.removeprefix("file://")):
+            hint = "write the whole value. If a path has this very name, create it first"
+            yield Request((PLACE,), f"--{name} has ~ or a variable, which is not expanded", hint)
 
 
 def _empty_request(name: str, source: str) -> Request:

@@ -16,6 +16,10 @@ ETCD_SOURCES = ("initial-cluster", "discovery-srv", "discovery-endpoints")
 CLUSTER_SOURCES = ("join", *ETCD_SOURCES)
 # A template may have failed to fill in one of these. Any other empty setting is simply unset.
 EMPTY_ASKS = (*CLUSTER_SOURCES, "backup-url", "backup-recipient", "backup-retention")
+# These decide where data is written. With `~` or a variable that nothing has expanded, it goes elsewhere.
+PLACES = ("data-dir", "wal-dir", "backup-url", "audit-log-path")
+PLACE = "place"
+UNEXPANDED = r"^~|^%\w+%|(^|/)\$[a-z]|\$[{(A-Z]|\{\{"
 _ON = ("true", "t", "1", "yes", "on")
 _OFF = ("", "false", "f", "0", "no", "off", "none", "[]")
 

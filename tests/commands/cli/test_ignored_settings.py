@@ -103,6 +103,39 @@ def test_the_place_that_is_used_anyway_is_no_other_place(harm):
     assert not harm(variables={"ETCD_DATADIR": "./default.etcd"})
 
 
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("data-dir", "~/etcd"),
+        ("data-dir", "~etcd/data"),
+        ("data-dir", "${STATE_DIRECTORY}"),
+        ("data-dir", "/data/etcd-$HOSTNAME"),
+        ("data-dir", "/data/{{ name }}"),
+        ("data-dir", "%APPDATA%/etcd"),
+        ("name", "$(POD_NAME)"),
+        ("wal-dir", "$disk/wal"),
+        ("backup-url", "file:///backup/${CLUSTER}"),
+        ("backup-url", "s3://bucket/$CLUSTER"),
+        ("audit-log-path", "~/audit.log"),
+    ],
+)
+def test_a_place_that_nothing_has_expanded_stops_only_a_first_start(harm, name, value):
+    for slip in (
+        {"file": {name: f"'{value}'"}},
+        {"flags": {name: value}},
+        {"variables": {variable_of(name): value}},
+    ):
+        assert f"--{name} has ~ or a variable" in harm(**slip)
+        assert not harm(**slip, has_data=True)
+
+
+def test_a_place_may_have_an_unusual_name(harm):
+    for path in ("/PROGRA~1/etcd", "//host/c$/etcd", "/data/100%", "/data/a$b", "/data/{a}"):
+        assert not harm({"data-dir": path, "name": "$A", "backup-url": "file:///a%20b%C3%A9"})
+    Path("$DATA").mkdir()
+    assert not harm({"data-dir": "$DATA"})
+
+
 def test_the_default_of_the_image_is_not_the_real_setting(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(container_volume, "default_data_directory", lambda: (tmp_path, []))
     monkeypatch.setattr(os, "environ", {"ETCD_DATADIR": "/data", "ALLOW_NONE_AUTHENTICATION": "yes"})
