@@ -98,7 +98,7 @@ def _first_start(config: Config) -> Iterator[ConfigError]:
     # No other machine can reach such a member, so an empty setting is what a single member's template leaves.
     is_local = all(url.is_local for url in config.initial_advertise_peer_urls)
     for request in () if has_source or config.join else config.requests(*CLUSTER_SOURCES):
-        if request.value or not is_local:
+        if request.value != config.initial_cluster and (request.value or not is_local):
             yield request.refusal("this member would create a separate cluster of its own")
     for request in () if config.join else config.requests("initial-cluster-state"):
         if request.value == "existing":

@@ -190,7 +190,6 @@ def test_outdated_password_of_0_9_0_does_not_come_back(prepare, config):
     assert start(replace(config, follows_root_password=True), "outdated") == stored
 
 
-@pytest.mark.release
 def test_plain_volume_is_refused_unless_it_was_used_after_the_secure_ones(
     prepare, config, tmp_path, monkeypatch
 ):

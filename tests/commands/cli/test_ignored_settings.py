@@ -49,7 +49,6 @@ def harm(tmp_path, monkeypatch):
     return judge
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("others", "name", "value", "consequence"),
     [
@@ -136,6 +135,12 @@ def test_a_place_may_have_an_unusual_name(harm):
     assert not harm({"data-dir": "$DATA"})
 
 
+def test_the_cluster_that_is_created_anyway_is_no_other_cluster(harm):
+    file = REMOTE | {"name": "a"}
+    assert not harm(variables={"ETCD_INITIAL_CLUSTER": "a=http://10.0.0.1:2380"}, file=file)
+    assert SEPARATE in harm(variables={"ETCD_INITIAL_CLUSTER": "a=http://10.0.0.2:2380"}, file=file)
+
+
 def test_the_default_of_the_image_is_not_the_real_setting(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(container_volume, "default_data_directory", lambda: (tmp_path, []))
     monkeypatch.setattr(os, "environ", {"ETCD_DATADIR": "/data", "ALLOW_NONE_AUTHENTICATION": "yes"})
@@ -189,7 +194,6 @@ def test_the_variables_of_clients_and_of_kubernetes_ask_for_nothing(harm):
     assert not harm(variables=variables | {"ETCDCTL_DATA_DIR": "a", "ETCDCTL_DISCOVERY_SRV": "a"})
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("others", "name", "consequence"),
     [
