@@ -130,6 +130,9 @@ def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
     if "data-dir" not in config.explicit:
         found.append((DEFAULT_DATA_DIR, {"data-dir": str(config.data_dir)}))
     found += ((text, {}) for text in _unmet_warnings(config))
+    for output in config.log_outputs:
+        if (stream := output.strip(" .").lower()) != output and stream in ("stderr", "stdout"):
+            found.append((f"--log-outputs names the file {output!r}; did you mean {stream}?", {}))
     if config.enable_v2:
         found.append(("writes to /v2/keys stop members of etcd 3.6 and later in this cluster", {}))
     if config.learner_serves_clients and config.max_learners == 1:

@@ -4,6 +4,7 @@ import pytest
 
 from etcdpy.config.harms import judge_start
 from etcdpy.config.sources import load
+from etcdpy.config.validation import find_warnings
 from etcdpy.config.value_types import ConfigError
 
 # No port has a CA, and nothing names a cluster or a directory, so each request for those refuses the start.
@@ -81,3 +82,9 @@ def test_a_slip_of_spelling_stops_a_first_start(meant):
 def test_the_keys_of_a_file_follow_the_same_rule(tmp_path, key, is_refused):
     (tmp_path / "etcd.yml").write_text(f"backup-url: /archive\n{key}: a\n")
     assert bool(refusal([f"--config-file={tmp_path}/etcd.yml"], {})) == is_refused
+
+
+@pytest.mark.parametrize("output", ["STDERR", "stdout.", "stderr", "stderr.log", "./stderr"])
+def test_a_log_file_that_is_named_like_a_stream_causes_a_warning(output):
+    warnings = find_warnings(load([f"--log-outputs={output}"], {}, []))
+    assert ("names the file" in str(warnings)) == (output in ("STDERR", "stdout."))
