@@ -78,6 +78,7 @@ def live(machine):
     run, first, snapshot = machine.run, machine.data("first"), machine.place / "saved" / "snapshot"
     archive = f"file://{machine.place}/archive"
     snapshot.parent.mkdir(exist_ok=True)
+    subprocess.run([*machine.prefix, "mkdir", "-p", machine.place / "archive"], check=True)
     server = machine.server("first", f"--backup-url={archive}", f"--audit-log-path={snapshot.parent}/audit")
     endpoint = f"--endpoints={server.endpoint}"
     with server, Client(server.endpoint, timeout=60) as client:
