@@ -130,9 +130,6 @@ def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
     if "data-dir" not in config.explicit:
         found.append((DEFAULT_DATA_DIR, {"data-dir": str(config.data_dir)}))
     found += ((text, {}) for text in _unmet_warnings(config))
-    for output in config.log_outputs:
-        if (stream := output.strip(" .").lower()) != output and stream in ("stderr", "stdout"):
-            found.append((f"--log-outputs names the file {output!r}; did you mean {stream}?", {}))
     if config.enable_v2:
         found.append(("writes to /v2/keys stop members of etcd 3.6 and later in this cluster", {}))
     if config.learner_serves_clients and config.max_learners == 1:
@@ -168,7 +165,10 @@ def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
 
 
 def _unmet_warnings(config: Config) -> Iterator[str]:
-    """Yield what follows from the empty and unreadable settings that `judge_start` has let pass."""
+    """Yield what follows from the empty, misspelt and unreadable settings that `judge_start` has let pass."""
+    for output in config.log_outputs:
+        if (stream := output.strip(" .").lower()) != output and stream in ("stderr", "stdout"):
+            yield f"--log-outputs names the file {output!r}; did you mean {stream}?"
     for request in config.requests(ROOT_PASSWORD):
         yield f"{request.cause}; without a root password, this member serves only if there is a login"
     causes = [request.cause for request in config.requests(*CLUSTER_SOURCES) if not request.value]
