@@ -15,9 +15,10 @@ from etcdpy.foundation.similar_names import SUGGESTIONS_MAX, closest_name
 SIMILARITY_MIN = 0.8
 # Above that of `svc` and `srv`, and below that of `status` and `state`.
 WORD_SIMILARITY_MIN = 0.7
-# Without one of these settings, data is exposed. So a name that adds only such words still asks for it.
-PROTECTIONS = "auth|ca-file|crl|allowed|root-password|recipient"
-FILLERS = "(s|enabled?|file|path|tls|auth|user|client|cert|age)*"
+# Without one of these settings, data is exposed or kept elsewhere. So a similar name asks for it even with
+# another word, unless that word is known to mean something else.
+PROTECTIONS = "auth|ca-file|crl|allowed|root-password|recipient|config-file"
+UNRELATED = "length|days|mode|mail|cakey|(crt|csr|pem)file|clientconfig|configdir"
 # Keys that appear in the sample config files of older etcd releases, with a hint for each.
 OBSOLETE_KEYS = {
     "debug": "use log-level: debug",
@@ -68,13 +69,14 @@ def misspelt(written: str, names: Iterable[str]) -> str | None:
     if (name := closest(written, names)) is None:
         return None
     typed = _letters(written)
+    if re.search(PROTECTIONS, name):
+        return None if re.search(UNRELATED, typed) else name
     meant = ""  # both end up with only the words that differ
     for word in name.split("-"):
         meant += "" if word in typed else word
         typed = typed.replace(word, "", 1)
     if not meant:
-        pattern = f"[a-z]?|{FILLERS}" if re.search(PROTECTIONS, name) else "[a-z]?"
-        return name if re.fullmatch(pattern, typed) else None
+        return name if re.fullmatch("[a-z]?", typed) else None
     has_one_wrong = len(typed) == len(meant) and sum(map(str.__ne__, typed, meant, strict=True)) == 1
     is_slip = has_one_wrong or sorted(typed) == sorted(meant) or meant.startswith(typed)
     return name if is_slip or closest_name(typed, [meant], WORD_SIMILARITY_MIN) else None

@@ -20,7 +20,7 @@ from etcdpy.config.flags import (
     PEER_URL_DEFAULT,
     variable_of,
 )
-from etcdpy.config.hints import flag_hint, meant_setting, misspelt, text_hint
+from etcdpy.config.hints import closest, flag_hint, meant_setting, misspelt, text_hint
 from etcdpy.config.image_variables import ALLOW_NONE
 from etcdpy.config.settings import PEER_TIMEOUT_MIN_S, Config
 from etcdpy.config.unmet import EMPTY_ASKS, ETCD_SOURCES, PLACE, PLACES, UNEXPANDED, Request, fitting, is_on
@@ -154,7 +154,8 @@ def _unmet_variables(environment: Mapping[str, str], *, has_file: bool) -> Itera
     for variable, text in environment.items():
         if known.get(variable) in EMPTY_ASKS and not text.strip():
             yield _empty_request(known[variable], variable)
-        meant = None if variable in known else meant_setting(variable, misspelt)
+        match = closest if "=http" in text else misspelt  # a list of members shows what was meant
+        meant = None if variable in known else meant_setting(variable, match)
         # A config file that is not read may be the only place that names the data directory.
         name = "data-dir" if meant == CONFIG_FILE and not has_file else meant
         if meant and name and (names := fitting([name], text)):

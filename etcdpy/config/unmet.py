@@ -19,7 +19,7 @@ EMPTY_ASKS = (*CLUSTER_SOURCES, "backup-url", "backup-recipient", "backup-retent
 # These decide where data is written. With `~` or a variable that nothing has expanded, it goes elsewhere.
 PLACES = ("data-dir", "wal-dir", "backup-url", "audit-log-path")
 PLACE = "place"
-UNEXPANDED = r"^~|^%\w+%|(^|/)\$[a-z]|\$[{(A-Z]|\{\{"
+UNEXPANDED = r"^~|^%\w+%|\$[{(A-Z\d]|\$\w\w|\{\{"
 _ON = ("true", "t", "1", "yes", "on")
 _OFF = ("", "false", "f", "0", "no", "off", "none", "[]")
 

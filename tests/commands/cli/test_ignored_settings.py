@@ -114,6 +114,7 @@ def test_the_place_that_is_used_anyway_is_no_other_place(harm):
         ("name", "$(POD_NAME)"),
         ("wal-dir", "$disk/wal"),
         ("backup-url", "file:///backup/${CLUSTER}"),
+        ("data-dir", "/var/lib/etcd-$hostname"),
         ("backup-url", "s3://bucket/$CLUSTER"),
         ("audit-log-path", "~/audit.log"),
     ],

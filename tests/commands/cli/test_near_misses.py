@@ -19,7 +19,7 @@ OTHERS = {
         BACKUP_PORT BACKUP_SERVICE_PORT HEADLESS_PORT CLUSTER_CLIENT_PORT RESTORE_OPERATOR_PORT""",
     "images": """BASE_DIR VOLUME_DIR CONF_DIR SNAPSHOTS_DIR CLUSTER_DOMAIN ON_K8S INIT_SNAPSHOT_FILENAME
         START_FROM_SNAPSHOT ACTIVE_ENDPOINTS EXTRA_AUTH_FLAGS ROOT_USER ROOT_PASSWORD_LENGTH
-        ROOT_PASSWORD_HASH DISCOVERY_SVC DISCOVERY_SERVICE DISCOVERY_SERVER DISCOVERY_DNS DISCOVERY_URL""",
+        DISCOVERY_SVC DISCOVERY_SERVICE DISCOVERY_SERVER DISCOVERY_DNS DISCOVERY_URL""",
     "clients": """HOSTS URL SRV PROTOCOL USERNAME PASSWORD CACERT CERT KEY CA_CERT CA_CERT_FILE CA_KEY_FILE
         CLIENT_CERT CLIENT_CRT_FILE CLIENT_CSR_FILE CLIENT_PEM_FILE CLIENT_CONFIG_FILE CLIENT_CERT_DIR""",
     "installers": """INITIAL_CLUSTER_NAME INITIAL_CLUSTER_SIZE INITIAL_CLUSTER_IP INITIAL_CLUSTER_IPS
@@ -65,6 +65,25 @@ def test_a_slip_of_spelling_stops_a_first_start(meant):
     value = "true" if meant.endswith("AUTH") else "existing"
     for name in SLIPS[meant].split():
         assert f"did you mean ETCD_{meant}?" in refusal(EXPOSED, {f"ETCD_{name}": value}), name
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "ROOT_PASSWORD_SECRET=x",
+        "ROOT_PASSWORD_HASH=x",
+        "INIT_ROOT_PASSWORD=x",
+        "USE_CLIENT_CERT_AUTH=true",
+        "PEER_TRUSTED_CA_CERT=ca.pem",
+        "PEER_CERT_ALLOWED_CN_LIST=a",
+        "BACKUP_RECIPIENT_KEY=age1",
+        "CONFIG_FILE_PATH=etcd.yml",
+        "INITIAL_CLUSTER_URLS=a=https://a:2380,b=https://b:2380",
+    ],
+)
+def test_another_word_does_not_hide_a_protection_or_a_list_of_members(setting):
+    name, _, value = setting.partition("=")
+    assert "is not a known variable" in refusal([*EXPOSED, "--backup-url=/archive"], {f"ETCD_{name}": value})
 
 
 @pytest.mark.parametrize(
