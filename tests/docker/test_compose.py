@@ -157,7 +157,7 @@ def test_each_change_keeps_the_cluster_and_lets_a_member_replace_itself(project)
 
     change(TURN_ON_BACKUP, "m3")
     revision = project.ctl("get kept")["header"]["revision"]
-    drill.wait_until_archived((project.directory / "backup").as_uri(), revision)
+    drill.wait_until_archived((project.directory / "backup/etcdpy").as_uri(), revision)
 
     old = project.run(f"{AS_ROOT}; echo $ETCDCTL_PASSWORD").strip()
     change(f"echo ETCD_ROOT_PASSWORD=changed >>.env; {UPDATE}", "m1")
@@ -235,7 +235,7 @@ def test_scripts_work_from_the_example_and_never_stop_its_service(project):
     before = started()
     with project.under_load():
         run(TURN_ON_BACKUP.replace(">>.env", ">>../../.env"))
-        assert run("docker compose exec m3 printenv ETCD_BACKUP_URL") == "file:///backup\n"
+        assert run("docker compose exec m3 printenv ETCD_BACKUP_URL") == "file:///backup/etcdpy\n"
         run(REPLACE.replace("m1 m2", "m2 m3").replace("--volumes m3", "--volumes m1"))
     run(f"{STOP}; {RECOVER}")
     project.ctl("put greeter/config/greeting Hi")

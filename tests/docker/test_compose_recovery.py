@@ -110,7 +110,7 @@ def test_drill_restores_the_archive_twice(kind: str, project: Clone) -> None:
         project.set(f"ETCD_BACKUP_RECIPIENT={public}")
         project.run(START)
         restore, failing = DRILL.replace("=latest", "=latest --identity=key.txt"), DRILL
-    url = (project.directory / "backup").as_uri()
+    url = (project.directory / "backup/etcdpy").as_uri()
     project.run(TURN_ON_BACKUP)
     check_application = project.start_application()
     project.put("first")
@@ -271,7 +271,7 @@ def test_encrypted_archive_wins_over_an_older_snapshot_when_all_volumes_are_lost
     project.run(f"{ETCDPYCTL} --endpoints={URL} snapshot save backup.db")
     project.put("second")
     revision = project.ctl("get second")["header"]["revision"]
-    drill.wait_until_archived((project.directory / "backup").as_uri(), revision)
+    drill.wait_until_archived((project.directory / "backup/etcdpy").as_uri(), revision)
 
     project.run("docker compose down --volumes")
     project.run(STOP_AND_RECOVER.replace("--recover", "--recover --snapshot=backup.db --identity=key.txt"))
@@ -284,7 +284,7 @@ def test_restore_does_not_open_a_cluster_unasked(project: Clone) -> None:
     eventually(lambda: project.run(f"{project.login}\n{ETCDPYCTL} auth disable"))
     project.login += "\nunset ETCDCTL_USER ETCDCTL_PASSWORD"
     project.put("open")
-    url = (project.directory / "backup").as_uri()
+    url = (project.directory / "backup/etcdpy").as_uri()
     drill.wait_until_archived(url, project.ctl("get open")["header"]["revision"])
 
     refusal = project.attempt(DRILL).stderr
