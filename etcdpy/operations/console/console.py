@@ -157,8 +157,8 @@ class Console:
             response = findings_json(
                 await self._findings.report(self._member_tokens.for_others(token)), login
             )
-        elif name == "session":
-            response = self._describe_session(call)
+        elif name in ("session", "session/extend"):
+            response = self._describe_session(call, extends=name != "session")
         elif name == "password":
             response = await check_password(self._member, call, body)
         elif name == "versions":
@@ -207,14 +207,14 @@ class Console:
             raise InvalidAuthToken
         return token_of(call)
 
-    def _describe_session(self, call: Call) -> dict[str, object]:
-        """Require a logged-in user, without the use of a simple token that would extend its lifetime."""
+    def _describe_session(self, call: Call, *, extends: bool) -> dict[str, object]:
+        """Require a logged-in user. This extends the lifetime of a simple token only with `extends`."""
         auth = self._member.state.auth
         if not auth.is_enabled:
             return {"is_root": True, "seconds_left": None}
         token = token_of(call) or ""
         session = auth.session_of(token)
-        if session is None:
+        if session is None or extends:
             self._require_login(call)
         name = (session or user_info(self._member, call)).username
         return {"is_root": auth.has_role(name, ROOT), "seconds_left": auth.seconds_left(token)}

@@ -111,9 +111,9 @@ export async function authenticate(name, password) {
   return {name, token, ...decodeSession(await send("session", {}, {token}))};
 }
 
-/** Return `isRoot` and `expiresAt` of the current session. This does not extend the life of its token. */
-export async function readSession() {
-  return decodeSession(await callConsole("session"));
+/** Return `isRoot` and `expiresAt` of the current session. Only `isActive` extends the life of a simple token. */
+export async function readSession(isActive) {
+  return decodeSession(await callConsole(isActive ? "session/extend" : "session"));
 }
 
 function decodeSession({is_root: isRoot, seconds_left: secondsLeft}) {

@@ -127,6 +127,7 @@ export async function confirmChange({content, action, typed = null, shown = null
 class Dialog {
   #closing = new AbortController();
   #result;
+  #focused = null;
   signal = this.#closing.signal;
   closed = new Promise((resolve) => this.signal.addEventListener("abort", () => resolve(this.#result)));
 
@@ -148,24 +149,27 @@ class Dialog {
       this.#submit(submit);
     };
     this.form = element("form", {method: "dialog", onsubmit}, element("h2", {}, title), content, this.message, buttons);
-    this.element = element("dialog", {"aria-label": title, class: isWide && "wide", onclose: () => this.close()}, this.form);
+    // `hide` also causes this event, which arrives later.
+    const onclose = () => this.element.isConnected && !this.element.open && this.close();
+    this.element = element("dialog", {"aria-label": title, class: isWide && "wide", onclose}, this.form);
     if (performance.now() - lastClosedAt < DOUBLE_CLICK_MS) {
       this.cancel.disabled = this.confirm.disabled = true;
       setTimeout(() => (this.cancel.disabled = this.confirm.disabled = false), DOUBLE_CLICK_MS);
     }
-    document.body.append(this.element);
-    this.element.showModal();
+    this.show();
   }
 
-  /** Take the content off the page, but keep what was typed. */
+  /** Take the dialog off the page, but keep what was typed. If it stayed open, one Escape could close it with the prompt. */
   hide() {
-    this.form.remove();
-    this.element.hidden = true;
+    this.#focused = this.form.querySelector("input:focus, textarea:focus");
+    this.element.close();
+    this.element.remove();
   }
 
   show() {
-    this.element.append(this.form);
-    this.element.hidden = false;
+    document.body.append(this.element);
+    this.element.showModal();
+    this.#focused?.focus();
   }
 
   close() {

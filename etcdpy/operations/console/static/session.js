@@ -16,10 +16,17 @@ export const sessionEvents = new EventTarget();
 class Session {
   #ending = new AbortController();
   signal = this.#ending.signal;
+  /** Returns whether the editor has unsaved text. */
+  hasDraft = () => false;
 
   /** `isDeclined` says that the user has cancelled the prompt. It then opens only on request. */
   constructor({name = "", token = null, isRoot = false, expiresAt = Infinity, isDeclined = false}) {
     Object.assign(this, {name, token, isRoot, expiresAt, isDeclined});
+  }
+
+  /** Return whether a login continues this session. Text that was typed before authentication was enabled has no owner. */
+  isContinuedBy(login) {
+    return login !== undefined && (this.name ? login.name === this.name : this.hasDraft());
   }
 
   end() {
@@ -71,7 +78,7 @@ export async function whenResumed() {
 async function promptAgain() {
   sessionEvents.dispatchEvent(new Event("suspend"));
   const login = await prompt();
-  if (login?.name === current.name) {
+  if (current.isContinuedBy(login)) {
     Object.assign(current, login);
   } else {
     startSession(login ?? {isDeclined: true});

@@ -4,13 +4,13 @@ import {authenticate, hasNoLeader, readSession} from "./api.js";
 import {nameLabel} from "./bytes.js";
 import {openPrompt} from "./dialog.js";
 import {button, element, field, oneAtATime} from "./dom.js";
-import {every} from "./repeat.js";
 import {currentSession, renewSession, sessionEvents, setPrompt, startSession} from "./session.js";
 
 const CHECK_MS = 5000;
 // A request can extend the life of a token after the last check. The next check must have time to report that.
 const GRACE_MS = CHECK_MS + 3000;
-const DEADLINE_TICK_MS = 1000;
+const TICK_MS = 1000;
+const TYPING_PAUSE_MS = 1000;
 const NO_QUORUM =
   "This member has no quorum, and nobody can sign in without one. Start the members that are down, or open the " +
   "console of another member. etcdpyctl doctor shows which members respond.";
@@ -22,11 +22,11 @@ let pending = null;
 
 /** Set up the button and the dialog. */
 export function startSignIn() {
-  setPrompt(() => openSignIn(currentUser() && "You are no longer signed in."));
+  setPrompt(promptUnasked);
   account.addEventListener("click", () => (currentUser() ? startSession() : changeUser()));
   sessionEvents.addEventListener("change", showUser);
-  sessionEvents.addEventListener("change", keepChecking);
   sessionEvents.addEventListener("resume", showUser);
+  keepChecking();
 }
 
 /** Return the name of the signed-in user, or "" if nobody is signed in. */
@@ -72,19 +72,63 @@ async function changeUser() {
   }
 }
 
-/** Notice new roles and the end of a token, even if the view makes no request or the member does not respond. */
-function keepChecking() {
+/** Prompt until the session continues, or may end: a draft ends with it only after a confirmation. */
+async function promptUnasked() {
   const session = currentSession();
-  async function check() {
+  for (;;) {
+    const login = await openSignIn((session.name || session.hasDraft()) && interruptionHint());
+    if (!session.hasDraft() || session.isContinuedBy(login)) {
+      return login;
+    }
+    const isDiscarded = await openPrompt({
+      title: "Discard the unsaved changes?",
+      content: element("p", {}, `To keep what was typed in the editor, sign in${session.name && ` as ${nameLabel(session.name)}`}.`),
+      submitLabel: "Discard",
+      cancelLabel: "Back to the sign-in",
+      kind: "danger apart",
+      submit: () => true,
+    });
+    if (isDiscarded) {
+      return login;
+    }
+  }
+}
+
+/** The user may still be typing when the prompt appears. This hint takes the focus, and keeps it until they pause. */
+function interruptionHint() {
+  let typedAt = performance.now();
+  const onkeydown = (event) => {
+    if (event.key !== "Tab") {
+      typedAt = performance.now();
+    } else if (performance.now() - typedAt < TYPING_PAUSE_MS) {
+      event.preventDefault();
+    }
+  };
+  return element("p", {class: "hint", tabindex: "-1", autofocus: true, onkeydown}, "You are no longer signed in.");
+}
+
+/**
+ * Notice new roles and the end of a token, even if the view makes no request or the member does not respond.
+ *
+ * Typing, clicking and scrolling need no request, so the check reports them as a use of the token.
+ */
+function keepChecking() {
+  let isActive = false;
+  const check = oneAtATime(async () => {
+    const session = currentSession();
     // A rejection opens the prompt, like any other. After other errors, the known end of the token stands.
-    Object.assign(session, await readSession().catch(() => ({})));
+    const reading = session.name && readSession(isActive).catch(() => ({}));
+    isActive = false;
+    Object.assign(session, await reading);
     showUser();
+  });
+  for (const type of ["keydown", "input", "pointerdown", "wheel"]) {
+    window.addEventListener(type, () => (isActive = true), {capture: true, passive: true});
   }
-  if (session.name) {
-    every(CHECK_MS, oneAtATime(check), session.signal);
-    // A single long timer would stand still while the computer sleeps.
-    every(DEADLINE_TICK_MS, () => Date.now() > session.expiresAt + GRACE_MS && renewSession(), session.signal);
-  }
+  setInterval(check, CHECK_MS);
+  setInterval(() => isActive && check(), TICK_MS);
+  // A single long timer would stand still while the computer sleeps.
+  setInterval(() => Date.now() > currentSession().expiresAt + GRACE_MS && renewSession(), TICK_MS);
 }
 
 function showUser() {
@@ -94,7 +138,7 @@ function showUser() {
   account.hidden = !name && !isDeclined;
 }
 
-function openSignIn(hint = "") {
+function openSignIn(hint = false) {
   pending ??= showDialog(hint).finally(() => {
     pending = null;
   });
@@ -107,9 +151,9 @@ function showDialog(hint) {
   return openPrompt({
     title: "Sign in",
     content: [
-      hint && element("p", {class: "hint"}, hint),
+      hint,
       noQuorum,
-      field("User name", {name: "name", value: currentUser(), autocomplete: "username", required: true, autofocus: true}),
+      field("User name", {name: "name", value: currentUser(), autocomplete: "username", required: true}),
       field("Password", {name: "password", type: "password", autocomplete: "current-password"}),
       plainTextConsent(),
     ],

@@ -11,7 +11,7 @@ export function startWaiting() {
   const timer = setTimeout(() => {
     slow.add(timer);
     // A modal dialog dims the rest of the page, and hides it from screen readers.
-    (document.querySelector("dialog:not([hidden])") ?? document.body).append(notice);
+    (document.querySelector("dialog") ?? document.body).append(notice);
   }, SLOW_MS);
   return () => {
     clearTimeout(timer);

@@ -4,6 +4,7 @@ import {fromHex, fromLabel, fromText, keyLabel, toEditableText, toHex} from "../
 import {openDialog} from "../dialog.js";
 import {element, field, labelled, numberField} from "../dom.js";
 import {TTL_S_MAX} from "../leases/lease.js";
+import {currentSession} from "../session.js";
 import {readKey, saveValue} from "./changes.js";
 import {restoreLineEnds} from "./line_ends.js";
 
@@ -57,6 +58,8 @@ async function editAndSave(editor) {
   const initial = inputs.map((one) => one.value);
   const isEdited = () => inputs.some((one, index) => one.value !== initial[index]);
   const askBeforeLeaving = (event) => isEdited() && event.preventDefault();
+  const session = currentSession();
+  session.hasDraft = isEdited;
   let attemptedKey = null;
   let isUnknown = false;
   window.addEventListener("beforeunload", askBeforeLeaving);
@@ -78,6 +81,7 @@ async function editAndSave(editor) {
       isUnknown ||= Boolean(outcome?.isUnknown);
     }
   } finally {
+    session.hasDraft = () => false;
     window.removeEventListener("beforeunload", askBeforeLeaving);
   }
 }
