@@ -75,7 +75,7 @@ def test_a_difference_of_line_ends_is_visible(console, etcd_client):
     revision = etcd_client.put("k", "line\r\n").header.revision
     etcd_client.put("k", "line\n")
     open_key(console, f"k&compare={revision}")
-    expect(console.get_by_role("region", name="Difference")).to_contain_text("line␍line")
+    expect(console.get_by_role("region", name="Difference")).to_contain_text(r"line\x0dline")
 
 
 def test_a_difference_of_invisible_characters_is_visible(console, etcd_client):
@@ -130,7 +130,7 @@ def test_only_the_beginning_of_a_large_difference_is_drawn(console, etcd_client)
     start_editing(console)
     line = "x" * 100_000
     for key, before, after, shown in (
-        ("lines", "[]", json.dumps(list(range(20_000))), "more changed lines"),
+        ("lines", "[]", json.dumps(list(range(20_000)), indent=2), "more changed lines"),
         ("line", f"{line}old{line}", f"{line}new{line}", "xnewx"),
     ):
         etcd_client.put(key, before)

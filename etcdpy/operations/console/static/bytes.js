@@ -8,6 +8,8 @@ const lenientDecoder = new TextDecoder("utf-8", {ignoreBOM: true});
 const encoder = new TextEncoder();
 // Control characters, invisible or unassigned ones, those that change the text direction, and those that look like a space.
 const HIDDEN = /(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/gu;
+/** Runs of such characters in text that has lines and tabs. Half a surrogate pair occurs only where a text was cut. */
+export const HIDDEN_IN_TEXT = new RegExp(`(?:(?![\\n\\t\\p{Cs}])${HIDDEN.source})+`, "gu");
 // Nobody can see a space at either end of a name, and browsers show several spaces as one.
 const HIDDEN_SPACES = / {2,}|^ | $/g;
 const PIECE = 8192;
@@ -49,8 +51,8 @@ export function toText(bytes) {
   }
 }
 
-/** Return whether text can be shown without escapes: it has no control characters besides `\n` and tabs. */
-export function isReadable(text) {
+/** Return whether text has no control characters besides `\n` and tabs. */
+function isReadable(text) {
   return !/[^\P{Cc}\n\t]/u.test(text);
 }
 
@@ -92,7 +94,17 @@ export function valueLabel(value) {
   if (text === null) {
     return asciiLabel(value);
   }
-  return text.replace(HIDDEN, (character) => fromText(character).replace(/[^]/g, escapeByte));
+  return text.replace(HIDDEN, escapeText);
+}
+
+/** Like `valueLabel`, for text. Tabs and line endings stay as they are. */
+export function linesLabel(text) {
+  return text.replace(/[^\t\r\n]+/g, (piece) => valueLabel(fromText(piece)));
+}
+
+/** Escape each byte of a text. */
+export function escapeText(text) {
+  return fromText(text).replace(/[^]/g, escapeByte);
 }
 
 /** Like `valueLabel`, but escape all bytes that are not printable ASCII. */

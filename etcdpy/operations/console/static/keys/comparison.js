@@ -1,9 +1,9 @@
 // Shows the difference between two values side by side.
 
-import {asciiLabel, fromText, valueLabel} from "../bytes.js";
+import {asciiLabel, fromText, toText, valueLabel} from "../bytes.js";
 import {button, counted, element, replaceChildren} from "../dom.js";
 import {compareCharacters, compareLines} from "./diff.js";
-import {FORMATS, bestFormat} from "./formats.js";
+import {FORMATS, bestFormat, visibleText} from "./formats.js";
 
 // Number of unchanged lines shown around each change.
 const CONTEXT_LINES = 3;
@@ -20,10 +20,20 @@ export function comparison(before, after, titles) {
   if (before === after) {
     return element("p", {class: "empty"}, "There is no difference.");
   }
-  const rows = withContext(compareLines(...toComparableText(before ?? "", after ?? "")));
+  const values = [before ?? "", after ?? ""];
+  // Formatting can hide a difference beside one that it shows. It comes first only where the bytes are unreadable.
+  const exact = values.every((bytes) => toText(bytes) !== null) ? "text" : "hex";
+  const formatted = [bestFormat(values[1])].filter((format) => isFormattedApart(format, values));
+  const formats = formatted[0] === "kubernetes" ? [...formatted, exact] : [exact, ...formatted];
+  const select = element(
+    "select",
+    {"aria-label": "Compare as", onchange: () => draw(FIRST_LIMITS)},
+    formats.map((format) => element("option", {value: format}, FORMATS[format].title)),
+  );
   const container = element("div");
 
   function draw(limits) {
+    const rows = withContext(compareLines(...values.map(FORMATS[select.value].convert)));
     const shown = firstRows(rows, limits);
     const hidden = rows.slice(shown.length).filter(({kind}) => kind !== "same" && kind !== "omitted").length;
     const table = element(
@@ -34,6 +44,7 @@ export function comparison(before, after, titles) {
     );
     replaceChildren(
       container,
+      select.value !== exact && element("p", {class: "notice warning"}, `This format can hide differences. ${FORMATS[exact].title} shows all.`),
       element("div", {class: "comparison", tabindex: "0", role: "region", "aria-label": "Difference"}, table),
       (hidden > 0 || table.querySelector(".cut") !== null) &&
         element(
@@ -46,16 +57,13 @@ export function comparison(before, after, titles) {
   }
 
   draw(FIRST_LIMITS);
-  return container;
+  return [formats.length > 1 && element("div", {class: "toolbar compare-as"}, select), container];
 }
 
-/** Return both values in the best format that applies to both and still shows a difference. */
-function toComparableText(...values) {
-  const shared = [bestFormat(values[1]), "text"].find((format) => {
-    const [left, right] = values.map(FORMATS[format].convert);
-    return left !== null && right !== null && left !== right;
-  });
-  return values.map(FORMATS[shared ?? "hex"].convert);
+/** Return whether a format that rearranges values applies to both, and still shows a difference. */
+function isFormattedApart(format, values) {
+  const [left, right] = ["json", "kubernetes"].includes(format) ? values.map(FORMATS[format].convert) : [];
+  return Boolean(left && right) && left !== right;
 }
 
 /** Return the elements of as many rows as the limits allow. */
@@ -74,13 +82,13 @@ function comparedRow(row, limits) {
   if (kind === "omitted") {
     return element("tr", {class: kind}, element("td", {colspan: "3"}, "⋯"));
   }
-  const [left, right] = visibleLines(row);
+  const [left, right] = [row.left ?? "", row.right ?? ""];
   const parts = kind === "changed" ? compareCharacters(left, right) : [{isSame: kind === "same", left, right}];
   const visibleParts = parts.map(withEscapes);
   const isLong = Math.max(left.length, right.length) > LONG_LINE_CHARACTERS;
   const content = (isSame, text) => {
     if (isSame) {
-      return isLong ? abridge(text, 2 * CONTEXT_CHARACTERS, "unchanged") : text;
+      return isLong ? abridge(text, 2 * CONTEXT_CHARACTERS, "unchanged") : visibleText(text);
     }
     return text && element(kind === "changed" ? "mark" : "span", {}, abridge(text, limits.partCharacters, "changed"));
   };
@@ -104,19 +112,14 @@ function withEscapes({isSame, left, right}, _index, parts) {
   return {isSame, left: escape(left), right: escape(right)};
 }
 
-/** Return both lines of a row. A carriage return at their end is shown only if they differ in it. */
-function visibleLines({kind, left, right}) {
-  const hasOtherEnd = kind === "changed" && left.endsWith("\r") !== right.endsWith("\r");
-  return [left ?? "", right ?? ""].map((line) => (hasOtherEnd ? line : line.replace(/\r$/, "")).replaceAll("\r", "␍"));
-}
-
 /** Replace the middle of a long text with a note. `state` is "changed" or "unchanged". */
 function abridge(text, lengthMax, state) {
   if (text.length <= lengthMax) {
-    return text;
+    return visibleText(text);
   }
   const note = ` ⋯ ${counted(text.length - lengthMax, `${state} character`)} ⋯ `;
-  return [text.slice(0, lengthMax / 2), element("span", {class: state === "changed" ? "cut" : "hint"}, note), text.slice(-lengthMax / 2)];
+  const [start, end] = [text.slice(0, lengthMax / 2), text.slice(-lengthMax / 2)];
+  return [visibleText(start), element("span", {class: state === "changed" ? "cut" : "hint"}, note), visibleText(end)];
 }
 
 /** Collapse each long run of unchanged lines into one row. */

@@ -24,7 +24,7 @@ export async function expand(bytes) {
   }
   try {
     const content = await readFrame(bytes);
-    return {content, note: "Kubernetes has stored this value compressed. Download saves the stored bytes."};
+    return {content, note: "Kubernetes has stored this value compressed. Copy expands it, and Download saves the stored bytes."};
   } catch (error) {
     const reason = error instanceof RangeError ? error.message : DAMAGED;
     return {content: bytes, note: `This compressed Kubernetes value cannot be read: ${reason}.`};

@@ -1,6 +1,6 @@
 // The dialogs in which the user types a value. `changes.js` reviews and saves it.
 
-import {fromHex, fromLabel, fromText, keyLabel, toEditableText, toHex} from "../bytes.js";
+import {HIDDEN_IN_TEXT, fromHex, fromLabel, fromText, keyLabel, linesLabel, toEditableText, toHex} from "../bytes.js";
 import {openDialog} from "../dialog.js";
 import {element, field, labelled, numberField} from "../dom.js";
 import {TTL_S_MAX} from "../leases/lease.js";
@@ -10,7 +10,16 @@ import {restoreLineEnds} from "./line_ends.js";
 
 /** Let the user edit a value and save it. */
 export function editValue(current) {
-  const text = toEditableText(current.value);
+  const stored = toEditableText(current.value);
+  // Other text is edited without escapes, so that a script can contain `\x1b`.
+  const hasEscapes = Boolean(stored?.replaceAll("\r", "").match(HIDDEN_IN_TEXT));
+  const text = hasEscapes ? linesLabel(stored) : stored;
+  const parse = hasEscapes ? fromLabel : fromText;
+  const hints = [
+    text === null && "This value is not text. Edit its bytes as hex digits.",
+    hasEscapes && "Invisible bytes are written as escapes, such as \\x1b. Type \\x5c for a backslash before such digits.",
+    text?.includes("\r") && "This value has carriage returns. Each line keeps its ending.",
+  ];
   const area = element("textarea", {
     rows: "16",
     spellcheck: "false",
@@ -19,11 +28,11 @@ export function editValue(current) {
   });
   return editAndSave({
     title: `Edit ${keyLabel(current.key)}`,
-    content: [text === null && element("p", {class: "hint"}, "This value is not text. Edit its bytes as hex digits."), area],
+    content: [hints.map((hint) => hint && element("p", {class: "hint"}, hint)), area],
     submit: () => ({
       key: current.key,
       current,
-      value: text === null ? fromDigits(area.value) : fromText(restoreLineEnds(text, area.value)),
+      value: text === null ? fromDigits(area.value) : parse(restoreLineEnds(text, area.value)),
     }),
   });
 }

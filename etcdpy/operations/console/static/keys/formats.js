@@ -1,6 +1,7 @@
 // Shows values as text, JSON, YAML, hex, or as a Kubernetes object.
 
-import {toEditableText, toHex, toText} from "../bytes.js";
+import {HIDDEN_IN_TEXT, escapeText, toEditableText, toHex, toText} from "../bytes.js";
+import {element} from "../dom.js";
 import {formatJson, jsonToYaml} from "./json.js";
 import {isKubernetes, toYaml as kubernetesToYaml} from "./kubernetes.js";
 
@@ -20,12 +21,19 @@ export const FORMATS = {
   hex: {title: "Hex", convert: toHexRows},
 };
 
+/** Return the nodes for a text. Matches of `hidden` become escapes, which are marked to tell them from the same text. */
+export function visibleText(text, hidden = HIDDEN_IN_TEXT) {
+  const parts = text.split(new RegExp(`(${hidden.source})`, "u"));
+  return parts.map((part, index) => (index % 2 ? element("span", {class: "escape"}, escapeText(part)) : part));
+}
+
 /** Return the first format that matches a value. Short JSON, such as a number, is treated as text. */
 export function bestFormat(bytes) {
   if (isKubernetes(bytes)) {
     return "kubernetes";
   }
-  if (isJsonDocument(bytes)) {
+  // Formatting would hide a byte order mark and carriage returns.
+  if (!MARK.test(bytes) && !bytes.includes("\r") && isJsonDocument(bytes)) {
     return "json";
   }
   return toText(bytes) === null ? "hex" : "text";

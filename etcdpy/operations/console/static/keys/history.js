@@ -33,10 +33,12 @@ export function historyView(current, parameters, {open, reloadList, signal}) {
         reloadList();
       }
     };
-    const contents = [old, current].map(async (version) => version && (await expand(version.value)).content);
+    const contents = await Promise.all([old, current].map(async (version) => version && (await expand(version.value)).content));
+    // The same content can be compressed in different ways.
+    const values = contents[0] === contents[1] ? [old?.value, current?.value] : contents;
     replaceChildren(
       compared,
-      comparison(...(await Promise.all(contents)), [`Revision ${old?.mod_revision ?? compare}`, "Shown version"]),
+      comparison(...values, [`Revision ${old?.mod_revision ?? compare}`, "Shown version"]),
       old !== null && !parameters.revision && button("Restore this version", restore, {class: "edit-only"}),
     );
     compared.scrollIntoView({block: "nearest"});

@@ -1,6 +1,6 @@
-// Formats JSON as indented JSON or as YAML. Numbers keep their digits, which `JSON.parse` would round.
+// Formats JSON as indented JSON or as YAML. `JSON.parse` would round numbers and drop repeated names, so tokens are kept.
 
-import {isReadable} from "../bytes.js";
+import {HIDDEN_IN_TEXT} from "../bytes.js";
 
 const TOKEN = /\s*([{}[\],:]|"(?:[^"\\]|\\.)*"|[^\s{}[\],:"]+)/gy;
 const INDENT = "  ";
@@ -19,8 +19,8 @@ export function jsonToYaml(text) {
 }
 
 /**
- * Return a tree as YAML. Objects are `{pairs: [[name, node]]}` and arrays are `{items: [node]}`. Any other node
- * is a string that contains a JSON value.
+ * Return a tree as YAML. Objects are `{pairs: [[name, node]]}` and arrays are `{items: [node]}`. Names and all
+ * other nodes are strings that contain a JSON value.
  */
 export function toYaml(node) {
   return yamlLines(node, "").replace(/^\n/, "").replace(/^ /, "");
@@ -34,7 +34,7 @@ function parse(text) {
   const readNode = () => {
     const token = next();
     if (token === "{") {
-      return {pairs: readList("}", () => [JSON.parse(next()), (next(), readNode())])};
+      return {pairs: readList("}", () => [next(), (next(), readNode())])};
     }
     return token === "[" ? {items: readList("]", readNode)} : token;
   };
@@ -58,7 +58,7 @@ function jsonLines(node, indent) {
   }
   const inner = indent + INDENT;
   const [open, close, lines] = node.pairs
-    ? ["{", "}", node.pairs.map(([name, child]) => `${JSON.stringify(name)}: ${jsonLines(child, inner)}`)]
+    ? ["{", "}", node.pairs.map(([name, child]) => `${name}: ${jsonLines(child, inner)}`)]
     : ["[", "]", node.items.map((child) => jsonLines(child, inner))];
   return lines.length ? `${open}\n${inner}${lines.join(`,\n${inner}`)}\n${indent}${close}` : open + close;
 }
@@ -73,14 +73,15 @@ function yamlLines(node, indent) {
     return node.pairs ? " {}" : " []";
   }
   const lines = node.pairs
-    ? node.pairs.map(([name, child]) => `${indent}${yamlName(name)}:${yamlLines(child, indent + INDENT)}`)
+    ? node.pairs.map(([name, child]) => `${indent}${yamlString(name)}:${yamlLines(child, indent + INDENT)}`)
     : // The first line of an item follows its dash.
       node.items.map((child) => `${indent}- ${yamlLines(child, indent + INDENT).trimStart()}`);
   return `\n${lines.join("\n")}`;
 }
 
-function yamlName(name) {
-  return PLAIN.test(name) && !YAML_WORD.test(name) ? name : JSON.stringify(name);
+function yamlString(json) {
+  const text = JSON.parse(json);
+  return PLAIN.test(text) && !YAML_WORD.test(text) ? text : json;
 }
 
 function yamlScalar(json, indent) {
@@ -88,9 +89,9 @@ function yamlScalar(json, indent) {
     return json;
   }
   const text = JSON.parse(json);
-  if (/^[^\s].*\n/.test(text) && isReadable(text)) {
+  if (/^[^\s].*\n/.test(text) && !text.match(HIDDEN_IN_TEXT)) {
     const end = text.endsWith("\n") ? (text.endsWith("\n\n") ? "+" : "") : "-";
     return `|${end}\n${text.replace(/\n$/, "").replace(/^(?=.)/gm, indent || INDENT)}`;
   }
-  return PLAIN.test(text) && !YAML_WORD.test(text) ? text : json;
+  return yamlString(json);
 }

@@ -45,9 +45,9 @@ export function toYaml(bytes) {
     return null;
   }
   const [metadata, ...rest] = object;
-  const pairs = type.map(({number, value}) => [TYPE_META[number] ?? `${number}`, JSON.stringify(toText(value))]);
+  const pairs = type.map(({number, value}) => [`"${TYPE_META[number] ?? number}"`, showValue(value, NESTED_MAX)]);
   if (metadata?.number === 1 && typeof metadata.value === "string" && readFields(metadata.value)) {
-    pairs.push(["metadata", showMetadata(readFields(metadata.value))]);
+    pairs.push(['"metadata"', showMetadata(readFields(metadata.value))]);
   } else if (metadata) {
     rest.unshift(metadata);
   }
@@ -65,7 +65,7 @@ function showMetadata(fields) {
     if (MAPS.has(name)) {
       const entry = readFields(value) ?? [];
       const map = pairs.get(name) ?? {pairs: []};
-      map.pairs.push([toText(find(entry, 1) ?? "") ?? "", JSON.stringify(toText(find(entry, 2) ?? ""))]);
+      map.pairs.push([1, 2].map((part) => showValue(String(find(entry, part) ?? ""), NESTED_MAX)));
       pairs.set(name, map);
     } else if (name === "managedFields") {
       pairs.set(name, JSON.stringify("(not shown)"));
@@ -73,13 +73,13 @@ function showMetadata(fields) {
       add(pairs, name, showValue(value, 0));
     }
   }
-  return {pairs: [...pairs]};
+  return {pairs: Array.from(pairs, ([name, node]) => [`"${name}"`, node])};
 }
 
 function showFields(fields, depth) {
   const pairs = new Map();
   for (const {number, value} of fields) {
-    add(pairs, `${number}`, showValue(value, depth));
+    add(pairs, `"${number}"`, showValue(value, depth));
   }
   return {pairs: [...pairs]};
 }
@@ -101,7 +101,7 @@ function showValue(value, depth) {
   if (typeof value !== "string") {
     return String(value);
   }
-  const text = toReadableText(value);
+  const text = depth < NESTED_MAX ? toReadableText(value) : toText(value);
   if (text !== null) {
     return JSON.stringify(text);
   }

@@ -4,11 +4,6 @@ import {compareLines} from "./diff.js";
 
 const LINE_END = /\r\n|\r|\n/g;
 
-/** Return text with its line endings converted as a text field would convert them. */
-export function withPlainLineEnds(text) {
-  return text.replace(LINE_END, "\n");
-}
-
 /** Give each line of `edited` the ending that it had in `original`. New lines get the most common ending. */
 export function restoreLineEnds(original, edited) {
   const ends = original.match(LINE_END) ?? [];
@@ -19,7 +14,7 @@ export function restoreLineEnds(original, edited) {
   }
   const parts = [];
   let line = 0;
-  for (const {left, right} of compareLines(withPlainLineEnds(original), edited)) {
+  for (const {left, right} of compareLines(original.replace(LINE_END, "\n"), edited)) {
     const end = left === null ? usual : ends[line++] ?? usual;
     if (right !== null) {
       // An empty line between `\r` and `\n` would vanish, because together they form a single line ending.

@@ -1,21 +1,22 @@
 // Shows a value in one of its formats, with buttons to copy and to download it.
 
-import {toArray} from "../bytes.js";
+import {HIDDEN_IN_TEXT, toArray, toText} from "../bytes.js";
 import {button, element, replaceChildren} from "../dom.js";
 import {notify, warn} from "../notices.js";
 import {expand} from "./compression.js";
-import {FORMATS, bestFormat} from "./formats.js";
-import {withPlainLineEnds} from "./line_ends.js";
+import {FORMATS, bestFormat, visibleText} from "./formats.js";
 
 // A browser takes seconds to render a megabyte, so only the start of a value is shown until the user asks for more.
 const SHOWN_FIRST = 50_000;
 const SHOWN_MAX = 1_000_000;
+// Nobody can see where a line ends after a space, or that a value ends with a line feed.
+const HIDDEN_IN_VALUE = new RegExp(`${HIDDEN_IN_TEXT.source}|[ \\t](?=\\n|$)|\\n$`, "u");
 
 /** Return the elements of a value. `name` is the name of the downloaded file, `buttons` are added to the toolbar. */
 export async function valueView(bytes, name, buttons) {
   const {content, note} = await expand(bytes);
   const shown = element("div");
-  let text = null;
+  const stored = toText(content);
   const select = element(
     "select",
     {"aria-label": "Format", onchange: () => draw()},
@@ -29,14 +30,18 @@ export async function valueView(bytes, name, buttons) {
 
   function draw(length = SHOWN_FIRST) {
     const {title, convert} = FORMATS[select.value];
-    text = convert(content);
+    const text = convert(content);
     if (text === null) {
       replaceChildren(shown, !isUnreadable && element("p", {class: "empty"}, `The value is not ${title}.`));
       return;
     }
+    const isHex = select.value === "hex";
+    const parts = isHex ? [text.slice(0, length)] : visibleText(text.slice(0, length), HIDDEN_IN_VALUE);
     replaceChildren(
       shown,
-      element("pre", {class: "value", tabindex: "0", "aria-label": "Value"}, withPlainLineEnds(text.slice(0, length))),
+      element("pre", {class: "value", tabindex: "0", "aria-label": "Value"}, parts),
+      parts.length > 1 && element("p", {class: "hint"}, "Highlighted escapes stand for invisible bytes."),
+      !isHex && text !== stored && element("p", {class: "hint"}, "This is reformatted. Text and Hex show every byte."),
       text.length > length && (length < SHOWN_MAX
         ? button("Show more of the value", () => draw(SHOWN_MAX))
         : element("p", {class: "hint"}, "Download the value to see the rest.")),
@@ -49,7 +54,7 @@ export async function valueView(bytes, name, buttons) {
       "div",
       {class: "toolbar"},
       select,
-      button("Copy", () => (text === null ? warn("There is nothing to copy in this format.") : copy(text))),
+      button("Copy", () => copy(stored)),
       button("Download", () => download(bytes, name)),
       buttons,
     ),
@@ -66,12 +71,22 @@ export function download(content, name) {
   setTimeout(() => URL.revokeObjectURL(url), 60_000);
 }
 
+/** Copy the text of a value. Clipboards hold only valid Unicode, and some end at the first NUL. */
 async function copy(text) {
+  if (text === null || text.includes("\0")) {
+    warn("Nothing was copied: the clipboard cannot hold these bytes. Download the value instead.");
+    return;
+  }
   try {
     await navigator.clipboard.writeText(text);
   } catch {
     // Browsers deny clipboard access to remote pages that are served without TLS.
-    const area = element("textarea", {class: "hidden", value: text});
+    const oncopy = (event) => {
+      // The field has changed the line endings.
+      event.clipboardData.setData("text/plain", text);
+      event.preventDefault();
+    };
+    const area = element("textarea", {class: "hidden", value: text, oncopy});
     document.body.append(area);
     area.select();
     const isCopied = document.execCommand("copy");

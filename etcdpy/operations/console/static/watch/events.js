@@ -1,7 +1,7 @@
 // Watches a prefix, and resumes the watch if the connection drops.
 
 import {call, encodeBytes, prefixRange} from "../api.js";
-import {valueLabel} from "../bytes.js";
+import {escapeText, valueLabel} from "../bytes.js";
 import {isTemporary} from "../errors.js";
 import {readRange} from "../keys/reads.js";
 import {repeat} from "../repeat.js";
@@ -115,7 +115,7 @@ function decodeEvent({type = "PUT", kv}, createdAt) {
 /** Return the start of a value as one line of text. */
 export function shorten(value) {
   if (value.length <= SHOWN_BYTES_MAX) {
-    return valueLabel(value);
+    return valueLabel(value).replace(/ $/, escapeText);
   }
   // The last character can be incomplete.
   return `${valueLabel(value.slice(0, SHOWN_BYTES_MAX).replace(/[\xc0-\xff][\x80-\xbf]*$/, ""))}…`;
