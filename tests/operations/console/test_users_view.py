@@ -37,6 +37,7 @@ def test_authentication_is_enabled_step_by_step(users: Page, etcd: Etcd) -> None
     dialog.get_by_label("Repeat the password").fill(PASSWORD)
     dialog.get_by_role("button", name="Add").click()
     page.get_by_role("button", name="Grant role").click()
+    dialog.get_by_role("combobox").select_option("root")
     dialog.get_by_role("button", name="Grant").click()
     expect(page.get_by_role("region", name="Roles")).to_contain_text("Read and write all keys")
     page.get_by_role("link", name="All users and roles").click()

@@ -26,6 +26,12 @@ export async function readRole(role, signal) {
   });
 }
 
+/** Return whether the ranges of two permissions have a key in common. */
+export function overlaps(first, second) {
+  const endsAfter = ({key, rangeEnd}, start) => rangeEnd === "\0" || start < (rangeEnd || `${key}\0`);
+  return endsAfter(first, second.key) && endsAfter(second, first.key);
+}
+
 /** Describe a range in words, with its keys as elements. */
 export function describeKeys({key, rangeEnd}) {
   const name = (bytes) => element("span", {class: "name"}, keyLabel(bytes));

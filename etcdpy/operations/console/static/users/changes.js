@@ -3,13 +3,14 @@
 // etcd has no transactions for accounts. A dialog therefore reads what it describes when it opens, and once more
 // right before the change.
 
-import {authenticate, call, callConsole, change, encodeBytes} from "../api.js";
+import {READS_MAX, authenticate, call, callConsole, change, encodeBytes} from "../api.js";
 import {nameLabel} from "../bytes.js";
 import {confirmChange} from "../dialog.js";
 import {element, field, labelled} from "../dom.js";
+import {sentences} from "../errors.js";
 import {navigate, reloadView} from "../location.js";
 import {notify} from "../notices.js";
-import {ACCESS_LABELS, describeKeys, describePermission, readRole, readUser} from "../permissions.js";
+import {ACCESS_LABELS, describeKeys, describePermission, overlaps, readRole, readUser} from "../permissions.js";
 import {currentSession, startSession} from "../session.js";
 import {plainTextConsent} from "../sign_in.js";
 import {openRole, openUser} from "./links.js";
@@ -101,14 +102,15 @@ export async function grantRole(user, granted) {
     notify("The user already has every role.");
     return null;
   }
-  const select = element("select", {}, choices.map((role) => element("option", {value: role}, nameLabel(role))));
+  const options = choices.map((role) => element("option", {value: role}, nameLabel(role)));
+  const select = element("select", {required: true}, element("option", {value: ""}, "Choose a role"), options);
   return confirmChange({
     title: `Grant a role to ${nameLabel(user)}`,
     content: labelled("Role", select),
     submitLabel: "Grant",
     kind: "primary",
     action: async () => {
-      const role = choices[select.selectedIndex];
+      const role = select.value;
       await change("auth/user/grant", {user, role});
       return `Granted the role ${nameLabel(role)}.`;
     },
@@ -142,13 +144,17 @@ export function addRole() {
 }
 
 export async function deleteRole(role) {
-  const permissions = await readRole(role);
+  const read = () => Promise.all([readRole(role), readUsersWith(role)]);
+  const [permissions, users] = await read();
   return confirmChange({
     title: `Delete role ${nameLabel(role)}?`,
-    content: permissions.length ? permissionList("All users who have it lose:", permissions) : element("p", {}, "It has no permissions."),
+    content: [
+      element("p", {}, users.length ? `These users have it: ${users.map(nameLabel).join(", ")}.` : "No user has it."),
+      permissions.length ? permissionList("It allows:", permissions) : element("p", {}, "It has no permissions."),
+    ],
     submitLabel: "Delete",
-    shown: permissions,
-    reread: () => readRole(role),
+    shown: [permissions, users],
+    reread: read,
     action: async () => {
       await change("auth/role/delete", {role});
       navigate("users");
@@ -157,19 +163,39 @@ export async function deleteRole(role) {
   });
 }
 
+/** Return the names of the users who have a role. */
+async function readUsersWith(role) {
+  const {users = []} = await call("auth/user/list");
+  const roles = [];
+  for (let start = 0; start < users.length; start += READS_MAX) {
+    roles.push(...(await Promise.all(users.slice(start, start + READS_MAX).map((name) => readUser(name)))));
+  }
+  return users.filter((_, index) => roles[index].includes(role));
+}
+
 /** Grant a permission. If it would replace one that allows something else, a second dialog asks first. */
 export async function grantPermission(role) {
   let wanted = null;
-  let replaced = null;
+  let replaced = [];
+  let before = [];
+  const hasSameRange = ({key, rangeEnd}) => key === wanted.key && rangeEnd === wanted.rangeEnd;
+  const allowsMore = ({access}) => ![access, "READWRITE"].includes(wanted.access);
   const grant = async () => {
     const perm = {permType: wanted.access, key: encodeBytes(wanted.key), range_end: encodeBytes(wanted.rangeEnd)};
     await change("auth/role/grant", {name: role, perm});
-    return "Granted the permission.";
+    const isWider = before.some((other) => !hasSameRange(other) && allowsMore(other) && overlaps(other, wanted));
+    const rest = `Another permission still lets the role ${wanted.access === "READ" ? "write" : "read"} keys in this range.`;
+    return isWider ? `Granted the permission. ${rest}` : "Granted the permission.";
   };
-  // etcd replaces the first permission with the same start key, if it also has the same end.
-  const readReplaced = async () => {
-    const first = (await readRole(role)).find(({key}) => key === wanted.key);
-    return first?.rangeEnd === wanted.rangeEnd && ![first.access, "READWRITE"].includes(wanted.access) ? first : null;
+  // etcd replaces only the first permission with the same start key. Any other would stay beside the new one.
+  const replace = async () => {
+    if (replaced.length === 1 && replaced[0] === before.find(({key}) => key === wanted.key)) {
+      return grant();
+    }
+    await change("auth/role/revoke", {role, key: encodeBytes(wanted.key), range_end: encodeBytes(wanted.rangeEnd)});
+    return grant().catch(({message}) => {
+      throw new Error(sentences(message, "The old permission is already revoked. Cancel, and grant the new one again."));
+    });
   };
   const outcome = await confirmChange({
     title: `Grant a permission to ${nameLabel(role)}`,
@@ -178,21 +204,22 @@ export async function grantPermission(role) {
     kind: "primary",
     action: async (fields) => {
       wanted = readPermission(fields);
-      replaced = await readReplaced();
-      return replaced === null && grant();
+      before = await readRole(role);
+      replaced = before.filter((other) => hasSameRange(other) && allowsMore(other));
+      return !replaced.length && grant();
     },
   });
-  if (replaced === null) {
+  if (!outcome?.isDone || !replaced.length) {
     return outcome;
   }
   return confirmChange({
     title: "Replace permission?",
-    content: element("p", {}, "The role has ", describePermission(replaced), `. It will have ${ACCESS_LABELS[wanted.access]} instead.`),
+    content: element("p", {}, "The role has ", describePermission(replaced[0]), `. It will have ${ACCESS_LABELS[wanted.access]} instead.`),
     submitLabel: "Replace",
     kind: "danger apart",
-    shown: replaced,
-    reread: readReplaced,
-    action: grant,
+    shown: before,
+    reread: () => readRole(role),
+    action: replace,
   });
 }
 
