@@ -90,12 +90,12 @@ class Console:
 
     def routes(self) -> dict[str, Handler]:
         """Return the HTTP endpoints of the console."""
-        return {PREFIX: self._handle, "/": self._redirect_browser}
+        return {PREFIX: self._handle, "/": self._redirect_browser, "/console": self._redirect_browser}
 
     async def _redirect_browser(self, request: Request) -> Response:
-        """Redirect browsers from `/` to the console."""
-        if _is_browser(request) and self._serves(request):
-            return redirect(request, PREFIX)
+        """Redirect to the console. The address is relative, so that a reverse proxy's path stays in it."""
+        if (request.path != "/" or _is_browser(request)) and self._serves(request):
+            return redirect(request, "console/")
         return await _say_how_to_enable(request)
 
     async def _handle(self, request: Request) -> Response:

@@ -90,12 +90,12 @@ def test_start_page(server: Etcd) -> None:
     head = send(server, "HEAD", "/console/")
     assert (head.status, head.body) == (200, b"")
     assert head.headers["content-length"] == str(len(page.body))
-    assert send(server, "GET", "/console").headers["location"] == "/console/"
+    assert send(server, "GET", "/console").headers["location"] == "console/"
 
 
 def test_browsers_are_led_from_the_root_to_the_console(server: Etcd) -> None:
     page = send(server, "GET", "/", Accept="text/html,application/xhtml+xml;q=0.9,*/*;q=0.8")
-    assert (page.status, page.headers["location"]) == (307, "/console/")
+    assert (page.status, page.headers["location"]) == (307, "console/")
     assert send(server, "GET", "/", Accept="*/*").status == 404
     assert send(server, "POST", "/", Accept="text/html").status == 404
 

@@ -1,4 +1,6 @@
 // Calls the member's JSON gateway with the permissions of the current session.
+//
+// All addresses are relative, because a reverse proxy may serve the member below a path.
 
 import {prefixEnd} from "./bytes.js";
 import {CallError, DEADLINE_EXCEEDED, UNAUTHENTICATED, UNAVAILABLE, UnknownResult, isAborted} from "./errors.js";
@@ -29,7 +31,7 @@ const GRPC_CODE_MAX = 16;
  */
 export function call(method, request = {}, signal = undefined, timeoutMs = TIMEOUT_MS) {
   const headers = LEADER_METHODS.test(method) ? NEEDS_LEADER : {};
-  return post(`/v3/${method}`, request, {signal, timeoutMs, headers});
+  return post(`../v3/${method}`, request, {signal, timeoutMs, headers});
 }
 
 /** Like `call`, on another member. `durationMs` is the round-trip time between the two members. */
@@ -52,7 +54,7 @@ export function callConsole(method, request = {}, signal = undefined, timeoutMs 
  * Throws a CallError only if nothing has changed. Otherwise it throws an UnknownResult.
  */
 export async function change(method, request = {}, {memberId = null, timeoutMs = TIMEOUT_MS, needsLeader = true} = {}) {
-  const path = memberId === null ? `/v3/${method}` : `members/${memberId}/${method}`;
+  const path = memberId === null ? `../v3/${method}` : `members/${memberId}/${method}`;
   try {
     return await post(path, request, {timeoutMs, headers: needsLeader ? NEEDS_LEADER : {}});
   } catch (error) {
@@ -70,7 +72,7 @@ export async function* stream(method, request, signal) {
     const messages = readMessages(response.body);
     return {first: await messages.next(), messages};
   };
-  const {first, messages} = await post(`/v3/${method}`, request, {signal, timeoutMs: NO_TIMEOUT, read});
+  const {first, messages} = await post(`../v3/${method}`, request, {signal, timeoutMs: NO_TIMEOUT, read});
   if (!first.done) {
     yield first.value;
     yield* messages;
@@ -107,7 +109,7 @@ export function parseStreamMessage(text) {
 
 /** Check a password, and return a login for `startSession`. */
 export async function authenticate(name, password) {
-  const {token} = await send("/v3/auth/authenticate", {name, password}, {headers: NEEDS_LEADER});
+  const {token} = await send("../v3/auth/authenticate", {name, password}, {headers: NEEDS_LEADER});
   return {name, token, ...decodeSession(await send("session", {}, {token}))};
 }
 
@@ -123,7 +125,7 @@ function decodeSession({is_root: isRoot, seconds_left: secondsLeft}) {
 
 /** Return whether the member is known to have no leader. This needs no user. */
 export function hasNoLeader() {
-  return send("/v3/auth/status", {}, {headers: NEEDS_LEADER}).then(() => false, (error) => error.hasNoLeader);
+  return send("../v3/auth/status", {}, {headers: NEEDS_LEADER}).then(() => false, (error) => error.hasNoLeader);
 }
 
 /** Send a request as the current user, and never as a later one. */
@@ -208,7 +210,8 @@ async function readError(response) {
   }
   // A reverse proxy responds with 502 or 504 even if it has passed the request on. Some send JSON of their own.
   const code = response.status >= 500 ? UNAVAILABLE : 0;
-  return new CallError(code, text.trim() || `The server responded with status ${response.status}.`);
+  const isPage = response.headers.get("Content-Type")?.startsWith("text/html");
+  return new CallError(code, (!isPage && text.trim()) || `The server or its proxy responded with status ${response.status}.`);
 }
 
 /** Encode a byte string for a request. */

@@ -14,6 +14,7 @@ const SIGN_IN_MESSAGES = ["etcdserver: user name is empty", "etcdserver: revisio
 const UNCERTAIN_CODES = [CANCELLED, UNKNOWN, DEADLINE_EXCEEDED, INTERNAL, UNAVAILABLE];
 // These errors have such a code, but are raised before the change is proposed.
 const EARLY_REFUSAL = /^(?:etcdserver: (?:no leader|too many requests)|raft proposal dropped|bcrypt:)/;
+export const COMPACTED = "This revision is no longer available, because the history has been compacted. Choose a later one.";
 const NO_LEADER = "etcdserver: no leader";
 // As in etcd, the write that exceeds the quota may be applied, and gets the same error as those that are refused.
 const NO_SPACE = "etcdserver: mvcc: database space exceeded";
@@ -33,7 +34,8 @@ const EXPLANATIONS = {
 export class CallError extends Error {
   constructor(code, message) {
     const explanation = Object.entries(EXPLANATIONS).find(([start]) => message.startsWith(start))?.[1];
-    super(explanation ? sentences(message, explanation) : message);
+    const text = message === "etcdserver: mvcc: required revision has been compacted" ? COMPACTED : message;
+    super(explanation ? sentences(text, explanation) : text);
     this.name = "CallError";
     this.code = code;
   }

@@ -4,6 +4,7 @@ import {authenticate, hasNoLeader, readSession} from "./api.js";
 import {nameLabel} from "./bytes.js";
 import {openPrompt} from "./dialog.js";
 import {button, element, field, oneAtATime} from "./dom.js";
+import {sentences} from "./errors.js";
 import {currentSession, renewSession, sessionEvents, setPrompt, startSession} from "./session.js";
 
 const CHECK_MS = 5000;
@@ -55,8 +56,8 @@ export function errorView(error, retry, subject = "this") {
 }
 
 /** Return the message for a transient error in a view that repeats its reads. */
-export function retryNotice(error) {
-  return element("p", {class: "notice"}, `Trying again: ${error.message}`);
+export function retryNotice(error, effect = "") {
+  return element("p", {class: "notice"}, `Trying again: ${sentences(error.message, effect)}`);
 }
 
 /** Return a box that must be ticked before a form with a password is sent over the network without TLS. */
@@ -145,9 +146,16 @@ function openSignIn(hint = false) {
   return pending;
 }
 
+/** Show a notice for as long as the member has no leader. Each check then takes some seconds. */
+async function showWithoutLeader(notice) {
+  do {
+    notice.hidden = !(await hasNoLeader());
+  } while (!notice.hidden && notice.isConnected);
+}
+
 function showDialog(hint) {
   const noQuorum = element("p", {class: "notice", role: "status", hidden: true}, NO_QUORUM);
-  hasNoLeader().then((isTrue) => (noQuorum.hidden = !isTrue));
+  showWithoutLeader(noQuorum);
   return openPrompt({
     title: "Sign in",
     content: [

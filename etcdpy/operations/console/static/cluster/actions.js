@@ -3,9 +3,8 @@
 import {NO_TIMEOUT, call, change} from "../api.js";
 import {confirmChange} from "../dialog.js";
 import {element, numberField} from "../dom.js";
+import {COMPACTED} from "../errors.js";
 import {formatBytes, formatNumber} from "./units.js";
-
-const COMPACTED = "etcdserver: mvcc: required revision has been compacted";
 
 /** Buttons in the row of a member. `run` resolves when the action is done or cancelled. */
 export const MEMBER_ACTIONS = [

@@ -20,7 +20,7 @@ export function show(container, parameters, signal) {
   const list = element("section", {class: "list", "aria-label": "Keys"});
   const detail = element("section", {class: "detail", "aria-label": "Selected key"});
   const toolbar = element("div", {class: "toolbar"});
-  container.append(toolbar, localNotice, element("div", {class: "panes"}, list, detail));
+  container.append(toolbar, localNotice("keys", signal, () => reload({compare: shown.compare})), element("div", {class: "panes"}, list, detail));
 
   let shown = {};
   let rows = null;

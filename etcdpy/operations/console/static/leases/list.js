@@ -3,6 +3,7 @@
 import {READS_MAX, call} from "../api.js";
 import {counted, element, refreshChildren} from "../dom.js";
 import {isTemporary} from "../errors.js";
+import {readLocally} from "../keys/reads.js";
 import {every} from "../repeat.js";
 import {errorView, retryNotice} from "../sign_in.js";
 import {VirtualList} from "../virtual_list.js";
@@ -104,8 +105,9 @@ export class LeaseList {
 
   /** Read the ids of all leases. A user may list them only with the permission to read the keys of all of them. */
   async #load() {
+    const list = () => call("lease/leases", {}, this.signal);
     this.loadedAt = performance.now();
-    const {leases = [], isDenied = false} = await call("lease/leases", {}, this.signal).catch((error) => {
+    const {leases = [], isDenied = false} = await readLocally(list, this.signal).catch((error) => {
       if (!error.isPermissionDenied) {
         throw error;
       }
@@ -124,7 +126,7 @@ export class LeaseList {
     this.loadedAt = -Infinity;
     this.hasFailed = !isTemporary(error);
     this.problem.hidden = false;
-    refreshChildren(this.problem, this.hasFailed ? errorView(error, () => this.reload()) : retryNotice(error));
+    refreshChildren(this.problem, this.hasFailed ? errorView(error, () => this.reload()) : retryNotice(error, "The leases below may be out of date."));
   }
 }
 

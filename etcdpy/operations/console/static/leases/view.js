@@ -2,6 +2,7 @@
 
 import {keyLabel} from "../bytes.js";
 import {button, element, field, readForm, replaceChildren} from "../dom.js";
+import {localNotice} from "../keys/reads.js";
 import {link, navigate, reloadView} from "../location.js";
 import {errorView} from "../sign_in.js";
 import {grantLease, revokeLease} from "./changes.js";
@@ -49,6 +50,7 @@ export function show(container, parameters, signal) {
 
   container.append(
     element("div", {class: "toolbar"}, openForm(leases), button("New lease", grantLease, {class: "edit-only"})),
+    localNotice("leases", signal, reloadView),
     leases.problem,
     element("div", {class: "panes"}, element("section", {class: "list", "aria-label": "Leases"}, leases.element), detail),
   );

@@ -3,6 +3,7 @@
 import {NO_TIMEOUT, callConsole, encodeBytes} from "../api.js";
 import {fromLabel, keyLabel} from "../bytes.js";
 import {adviceText, element, field, readForm} from "../dom.js";
+import {localNotice, readLocally} from "../keys/reads.js";
 import {load} from "../loading.js";
 import {link, navigate, reloadView} from "../location.js";
 import {prefixErrorView} from "../permissions.js";
@@ -21,7 +22,8 @@ export function show(container, parameters, signal) {
 
   async function scan() {
     const request = {prefix: encodeBytes(prefix), separator: encodeBytes(separator), depth: 1};
-    const report = await callConsole("usage", {...request, prefixes_max: PREFIXES_MAX, keys_max: KEYS_MAX}, signal, NO_TIMEOUT);
+    const send = () => callConsole("usage", {...request, prefixes_max: PREFIXES_MAX, keys_max: KEYS_MAX}, signal, NO_TIMEOUT);
+    const report = await readLocally(send, signal);
     return element(
       "div",
       {class: "usage"},
@@ -38,7 +40,7 @@ export function show(container, parameters, signal) {
 
   // The user needs the form to name another prefix.
   const explain = (error) => [toolbar, prefixErrorView(error, reloadView, {view: "usage", parameters, signal})];
-  load(container, scan, {signal, progress: "Scanning the keys…", explain});
+  load(container, scan, {signal, heading: localNotice("sizes", signal, reloadView), progress: "Scanning the keys…", explain});
 }
 
 /** Return the breadcrumbs for a prefix. All but the last are links. */

@@ -2,9 +2,10 @@
 
 import {call, encodeBytes, prefixRange} from "../api.js";
 import {escapeText, valueLabel} from "../bytes.js";
+import {oneAtATime} from "../dom.js";
 import {isTemporary} from "../errors.js";
 import {readRange} from "../keys/reads.js";
-import {repeat} from "../repeat.js";
+import {every} from "../repeat.js";
 import {startWaiting} from "../waiting.js";
 import {watchResponses} from "./socket.js";
 
@@ -38,9 +39,9 @@ export async function* followEvents(prefix, position, signal) {
       isPermitted = true;
       const stopped = AbortSignal.any([signal, connection.signal]);
       // A watch stays silent if the token expires, the member loses its quorum, or the connection hangs. A read
-      // notices all three. The watch itself reports the other errors.
+      // notices all three. It also keeps the token of a hidden tab alive. The watch itself reports the other errors.
       const probe = () => readRange(probeRequest(prefix), stopped).catch((error) => isTemporary(error) && connection.abort(error));
-      repeat(probe, PROBE_MS, stopped);
+      every(PROBE_MS, oneAtATime(probe), connection.signal);
       yield* watchFrom(prefix, position, stopped);
     } catch (error) {
       // If the watch finds that the token has expired, the next check prompts for a new one.
@@ -67,7 +68,7 @@ async function* checkStore(prefix, position, signal) {
   if (position.clusterId !== null && isOther(header) && isOther((await call("kv/range", probeRequest(prefix), signal)).header)) {
     position.note = ` The store was replaced after revision ${position.latest}. Earlier rows are from the old one.`;
     [position.next, position.latest] = [1n, 0n];
-    yield {gap: "The rows below are from a store that was replaced."};
+    yield {gap: "The store was replaced here. Any rows below are from the old one."};
   }
   position.clusterId = header.cluster_id;
 }

@@ -67,13 +67,6 @@ export class EventList {
     return this.events.concat(this.arrived);
   }
 
-  /** Separate the events so far from later ones with a row that has this text. */
-  addGap(gap) {
-    if (this.all.length) {
-      this.add([{gap, key: "", value: ""}]);
-    }
-  }
-
   /** Add events. They are drawn after a short delay or, if the list is paused, when the user resumes it. */
   add(events) {
     for (const one of events) {

@@ -37,7 +37,7 @@ async function* overSocket(request, signal) {
   signal.throwIfAborted();
   const {token} = currentSession();
   // A WebSocket has no headers, so the gateway takes the token from the subprotocols.
-  const socket = new WebSocket(`${window.location.origin.replace(/^http/, "ws")}/v3/watch`, token ? ["Bearer", token] : []);
+  const socket = new WebSocket(new URL("../v3/watch", window.location).href.replace(/^http/, "ws"), token ? ["Bearer", token] : []);
   const messages = [];
   let wasOpen = false;
   let isClosed = false;

@@ -17,7 +17,7 @@ export function show(container, parameters, signal) {
   const toolbar = element("div", {class: "toolbar"});
   const state = element("div", {role: "status"});
   const list = new EventList(state, signal);
-  container.append(toolbar, localNotice, list.element);
+  container.append(toolbar, localNotice("events", signal), list.element);
 
   let shown = {};
   let leaving = new AbortController();
@@ -33,12 +33,10 @@ export function show(container, parameters, signal) {
     replaceChildren(state, "Connecting…");
     try {
       for await (const {events, gap, message} of followEvents(prefix, position, stopped)) {
-        if (events) {
-          list.add(events);
-        } else if (gap) {
-          list.addGap(gap);
-        } else {
+        if (message) {
           state.textContent = message;
+        } else {
+          list.add(events ?? [{gap, key: "", value: ""}]);
         }
       }
     } catch (error) {
