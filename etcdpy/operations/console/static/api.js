@@ -7,11 +7,11 @@ import {CallError, DEADLINE_EXCEEDED, UNAUTHENTICATED, UNAVAILABLE, UnknownResul
 import {currentSession, renewSession} from "./session.js";
 import {startWaiting} from "./waiting.js";
 
-/** Browsers allow 6 connections per server. Views that read in bulk must leave some free for other calls. */
-export const READS_MAX = 4;
 /** The timeout of calls whose duration grows with the data. */
 export const NO_TIMEOUT = 0;
 
+// Browsers allow 6 connections per server. Views that read in bulk must leave some free for other calls.
+const READS_MAX = 4;
 // A working member gives up on a request after 7 s, and says why.
 const TIMEOUT_MS = 30_000;
 const NO_RESPONSE = "The member does not respond.";
@@ -63,6 +63,15 @@ export async function change(method, request = {}, {memberId = null, timeoutMs =
     }
     throw new UnknownResult(isAborted(error) ? "The session has ended before the response." : error.message);
   }
+}
+
+/** Return the results of `read` for all items, with a few requests at a time. */
+export async function readEach(items, read) {
+  const results = [];
+  for (let start = 0; start < items.length; start += READS_MAX) {
+    results.push(...(await Promise.all(items.slice(start, start + READS_MAX).map((item) => read(item)))));
+  }
+  return results;
 }
 
 /** Call a method of the gateway that returns a stream, and yield its messages. */

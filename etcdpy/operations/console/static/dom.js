@@ -104,6 +104,15 @@ export function readForm(form) {
   return fields;
 }
 
+/** Create a row of controls. `submit` receives the fields by name. */
+export function toolbarForm(submit, ...controls) {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    submit(readForm(event.target));
+  };
+  return element("form", {class: "toolbar", onsubmit}, controls);
+}
+
 /** Return the nodes for advice that was written for a terminal, where code is in backticks. */
 export function adviceText(text) {
   const parts = text.split(/(?<![^\s(])`([^`]+)`/).map(commandText);

@@ -63,7 +63,7 @@ export class VirtualList {
     const drawn = [];
     for (let index = Math.max(0, first - ROWS_BEYOND); index < Math.min(this.count, last + ROWS_BEYOND); index += 1) {
       const row = this.render(index);
-      row.id = this.#rowId(index);
+      row.id = `row-${index}`;
       row.dataset.index = index;
       row.classList.toggle("active", index === this.active);
       row.style.top = `${index * this.rowHeight}px`;
@@ -72,7 +72,7 @@ export class VirtualList {
     }
     this.rows.replaceChildren(...drawn);
     if (this.count) {
-      this.element.setAttribute("aria-activedescendant", this.#rowId(this.active));
+      this.element.setAttribute("aria-activedescendant", `row-${this.active}`);
     } else {
       this.element.removeAttribute("aria-activedescendant");
     }
@@ -90,10 +90,6 @@ export class VirtualList {
       this.element.scrollTop = top + this.rowHeight - clientHeight;
     }
     this.refresh();
-  }
-
-  #rowId(index) {
-    return `row-${index}`;
   }
 
   #handleKey(event) {

@@ -56,7 +56,7 @@ export async function downloadSnapshot(cluster) {
 }
 
 async function save(fileName, report, signal) {
-  const file = window.showSaveFilePicker ? await openChosenFile(fileName) : new DownloadedFile(fileName);
+  const file = window.showSaveFilePicker ? await openChosenFile(fileName) : collectForDownload(fileName);
   let stopWaiting = () => {};
   try {
     await checkIsCurrent(signal);
@@ -120,21 +120,7 @@ async function openChosenFile(fileName) {
 }
 
 /** A fallback for browsers that can only download a file all at once. */
-class DownloadedFile {
-  constructor(name) {
-    this.name = name;
-    this.parts = [];
-  }
-
-  write(part) {
-    this.parts.push(part);
-  }
-
-  close() {
-    download(this.parts, this.name);
-  }
-
-  abort() {
-    this.parts = [];
-  }
+function collectForDownload(fileName) {
+  const parts = [];
+  return {write: (part) => parts.push(part), close: () => download(parts, fileName), abort: () => {}};
 }

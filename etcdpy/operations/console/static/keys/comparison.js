@@ -57,7 +57,7 @@ export function comparison(before, after, titles) {
   }
 
   draw(FIRST_LIMITS);
-  return [formats.length > 1 && element("div", {class: "toolbar compare-as"}, select), container];
+  return [formats.length > 1 && element("div", {class: "toolbar"}, select), container];
 }
 
 /** Return whether a format that rearranges values applies to both, and still shows a difference. */

@@ -1,7 +1,7 @@
 // The keys view: a tree or search results on the left, and the selected key on the right.
 
 import {fromLabel, keyLabel} from "../bytes.js";
-import {button, element, field, numberField, oneAtATime, readForm, replaceChildren} from "../dom.js";
+import {button, element, field, numberField, oneAtATime, replaceChildren, toolbarForm} from "../dom.js";
 import {link, navigate} from "../location.js";
 import {deletePrefix} from "./deletion.js";
 import {downloadPrefix} from "./dump.js";
@@ -84,25 +84,17 @@ export function show(container, parameters, signal) {
 
 function filterForm(shown, reload) {
   const isInValues = element("input", {type: "checkbox", name: "values", checked: Boolean(shown.values)});
-  return element(
-    "form",
-    {
-      class: "toolbar",
-      role: "search",
-      onsubmit: (event) => {
-        event.preventDefault();
-        const fields = readForm(event.target);
-        reload({
-          prefix: fromLabel(fields.prefix),
-          separator: fields.separator === SEPARATOR ? "" : fromLabel(fields.separator),
-          flat: fields.separator ? "" : "yes",
-          search: fromLabel(fields.search),
-          values: fields.values ?? "",
-          revision: fields.revision,
-          key: "",
-        });
-      },
-    },
+  const submit = (fields) => reload({
+    prefix: fromLabel(fields.prefix),
+    separator: fields.separator === SEPARATOR ? "" : fromLabel(fields.separator),
+    flat: fields.separator ? "" : "yes",
+    search: fromLabel(fields.search),
+    values: fields.values ?? "",
+    revision: fields.revision,
+    key: "",
+  });
+  const form = toolbarForm(
+    submit,
     field("Prefix", {name: "prefix", value: keyLabel(shown.prefix ?? ""), spellcheck: "false", autocomplete: "off"}),
     field("Separator", {name: "separator", value: keyLabel(separatorOf(shown)), size: "2", autocomplete: "off"}),
     field("Contains", {name: "search", type: "search", value: keyLabel(shown.search ?? ""), spellcheck: "false"}),
@@ -114,6 +106,7 @@ function filterForm(shown, reload) {
       : element("a", {class: "button", href: link("watch", {prefix: shown.prefix})}, "Watch these keys"),
     !shown.search && button("Download as JSON", () => downloadPrefix(shown.prefix ?? "", shown.revision || undefined)),
   );
+  return Object.assign(form, {role: "search"});
 }
 
 /** Without a separator, keys are listed without directories. */

@@ -1,6 +1,6 @@
 // Shows all leases. TTLs and keys are read only for the visible rows and the selected lease.
 
-import {READS_MAX, call} from "../api.js";
+import {call, readEach} from "../api.js";
 import {counted, element, refreshChildren} from "../dom.js";
 import {isTemporary} from "../errors.js";
 import {readLocally} from "../keys/reads.js";
@@ -89,10 +89,7 @@ export class LeaseList {
         await this.#load();
       }
       const due = [...new Set([this.selected, ...this.inView])].filter((one) => one?.needsRead);
-      for (let start = 0; start < due.length; start += READS_MAX) {
-        await Promise.all(due.slice(start, start + READS_MAX).map((one) => one.read(this.signal)));
-        this.#refresh();
-      }
+      await readEach(due, (lease) => lease.read(this.signal).then(() => this.#refresh()));
       this.problem.hidden = true;
     } catch (error) {
       if (!this.signal.aborted) {

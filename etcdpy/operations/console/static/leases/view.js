@@ -1,7 +1,7 @@
 // The leases view: the list on the left, and the selected lease on the right.
 
 import {keyLabel} from "../bytes.js";
-import {button, element, field, readForm, replaceChildren} from "../dom.js";
+import {button, element, field, replaceChildren, toolbarForm} from "../dom.js";
 import {localNotice} from "../keys/reads.js";
 import {link, navigate, reloadView} from "../location.js";
 import {errorView} from "../sign_in.js";
@@ -61,13 +61,8 @@ export function show(container, parameters, signal) {
 
 /** Return a form that opens a lease by its ID. Users who may not list all leases can still open their own. */
 function openForm(list) {
-  const onsubmit = (event) => {
-    event.preventDefault();
-    navigate("leases", {id: parseTypedLease(readForm(event.target).name, list.leases) ?? "invalid"});
-  };
-  return element(
-    "form",
-    {class: "toolbar", onsubmit},
+  return toolbarForm(
+    ({name}) => navigate("leases", {id: parseTypedLease(name, list.leases) ?? "invalid"}),
     field("Lease ID", {name: "name", required: true, spellcheck: "false", autocomplete: "off"}),
     element("button", {type: "submit"}, "Open"),
   );

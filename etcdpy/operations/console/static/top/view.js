@@ -2,7 +2,7 @@
 
 import {callConsole, encodeBytes} from "../api.js";
 import {fromLabel, keyLabel} from "../bytes.js";
-import {element, field, numberField, readForm, refreshChildren, table} from "../dom.js";
+import {element, field, numberField, refreshChildren, table, toolbarForm} from "../dom.js";
 import {isTemporary} from "../errors.js";
 import {link, navigate} from "../location.js";
 import {repeat} from "../repeat.js";
@@ -41,14 +41,8 @@ export function show(container, parameters, signal, fail) {
 }
 
 function settingsForm(depth, separator, paused) {
-  function submit(event) {
-    event.preventDefault();
-    const fields = readForm(event.target);
-    navigate("top", {depth: fields.depth, separator: fields.separator === "/" ? "" : fromLabel(fields.separator)});
-  }
-  return element(
-    "form",
-    {class: "toolbar", onsubmit: submit},
+  return toolbarForm(
+    (fields) => navigate("top", {depth: fields.depth, separator: fields.separator === "/" ? "" : fromLabel(fields.separator)}),
     numberField("Levels of a prefix", {name: "depth", max: "64", value: depth, required: true}),
     field("Separator", {name: "separator", value: keyLabel(separator), size: "4", required: true}),
     element("button", {type: "submit"}, "Apply"),

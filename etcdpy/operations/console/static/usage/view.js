@@ -2,7 +2,7 @@
 
 import {NO_TIMEOUT, callConsole, encodeBytes} from "../api.js";
 import {fromLabel, keyLabel} from "../bytes.js";
-import {adviceText, element, field, readForm} from "../dom.js";
+import {adviceText, element, field, toolbarForm} from "../dom.js";
 import {localNotice, readLocally} from "../keys/reads.js";
 import {load} from "../loading.js";
 import {link, navigate, reloadView} from "../location.js";
@@ -57,14 +57,8 @@ function pathLinks(prefix, separator, addressOf) {
 }
 
 function scanForm(prefix, separator) {
-  function submit(event) {
-    event.preventDefault();
-    const fields = readForm(event.target);
-    navigate("usage", {prefix: fromLabel(fields.prefix), separator: fields.separator === "/" ? "" : fromLabel(fields.separator)});
-  }
-  return element(
-    "form",
-    {class: "toolbar", onsubmit: submit},
+  return toolbarForm(
+    (fields) => navigate("usage", {prefix: fromLabel(fields.prefix), separator: fields.separator === "/" ? "" : fromLabel(fields.separator)}),
     field("Prefix", {name: "prefix", value: keyLabel(prefix)}),
     field("Separator", {name: "separator", value: keyLabel(separator), size: "4", required: true}),
     element("button", {type: "submit"}, "Scan"),

@@ -3,7 +3,7 @@
 // etcd has no transactions for accounts. A dialog therefore reads what it describes when it opens, and once more
 // right before the change.
 
-import {READS_MAX, authenticate, call, callConsole, change, encodeBytes} from "../api.js";
+import {authenticate, call, callConsole, change, encodeBytes, readEach} from "../api.js";
 import {nameLabel} from "../bytes.js";
 import {confirmChange} from "../dialog.js";
 import {element, field, labelled} from "../dom.js";
@@ -166,10 +166,7 @@ export async function deleteRole(role) {
 /** Return the names of the users who have a role. */
 async function readUsersWith(role) {
   const {users = []} = await call("auth/user/list");
-  const roles = [];
-  for (let start = 0; start < users.length; start += READS_MAX) {
-    roles.push(...(await Promise.all(users.slice(start, start + READS_MAX).map((name) => readUser(name)))));
-  }
+  const roles = await readEach(users, readUser);
   return users.filter((_, index) => roles[index].includes(role));
 }
 

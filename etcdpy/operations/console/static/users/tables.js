@@ -1,6 +1,6 @@
 // The tables of all users and roles.
 
-import {READS_MAX} from "../api.js";
+import {readEach} from "../api.js";
 import {element, replaceChildren, table} from "../dom.js";
 import {describePermission, readRole, readUser} from "../permissions.js";
 import {roleLink, userLink} from "./links.js";
@@ -22,26 +22,17 @@ export class Tables {
   }
 
   async fill(signal) {
-    const reads = [
-      ...Array.from(this.rolesOfUser, ([user, cell]) => async () => {
-        for (const role of await readUser(user, signal)) {
-          appendLink(cell, roleLink(role));
-          // A user may have the root role even if that role was never created.
-          appendLink(this.usersOfRole.get(role), userLink(user));
-        }
-      }),
-      ...Array.from(this.permissionsOfRole, ([role, cell]) => async () => {
-        const permissions = await readRole(role, signal);
-        const lines = permissions.map((one) => element("div", {}, describePermission(one)));
-        replaceChildren(cell, lines.length ? lines : "None");
-      }),
-    ].values();
-    const work = async () => {
-      for (const read of reads) {
-        await read();
+    await readEach([...this.rolesOfUser], async ([user, cell]) => {
+      for (const role of await readUser(user, signal)) {
+        appendLink(cell, roleLink(role));
+        // A user may have the root role even if that role was never created.
+        appendLink(this.usersOfRole.get(role), userLink(user));
       }
-    };
-    await Promise.all(Array.from({length: READS_MAX}, work));
+    });
+    await readEach([...this.permissionsOfRole], async ([role, cell]) => {
+      const lines = (await readRole(role, signal)).map((one) => element("div", {}, describePermission(one)));
+      replaceChildren(cell, lines.length ? lines : "None");
+    });
   }
 }
 

@@ -10,17 +10,7 @@ import {userPage} from "./user.js";
 
 /** Show the view. The `user` or `role` parameter selects a single user or role. */
 export function show(container, parameters, signal) {
-  let leavingPage = new AbortController();
-
-  function update(next) {
-    leavingPage.abort();
-    leavingPage = new AbortController();
-    const stopped = AbortSignal.any([signal, leavingPage.signal]);
-    load(container, () => content(next, stopped), {signal: stopped});
-  }
-
-  update(parameters);
-  return update;
+  load(container, () => content(parameters, signal), {signal});
 }
 
 async function content({user, role}, signal) {

@@ -1,7 +1,7 @@
 // The events view: a live list of changes to the keys under a prefix.
 
 import {fromLabel, keyLabel} from "../bytes.js";
-import {element, field, numberField, readForm, replaceChildren} from "../dom.js";
+import {element, field, numberField, replaceChildren, toolbarForm} from "../dom.js";
 import {localNotice} from "../keys/reads.js";
 import {navigate} from "../location.js";
 import {prefixErrorView} from "../permissions.js";
@@ -76,16 +76,8 @@ export function show(container, parameters, signal) {
 }
 
 function rangeForm(shown, open) {
-  return element(
-    "form",
-    {
-      class: "toolbar",
-      onsubmit: (event) => {
-        event.preventDefault();
-        const {prefix, revision} = readForm(event.target);
-        open({prefix: fromLabel(prefix), revision});
-      },
-    },
+  return toolbarForm(
+    ({prefix, revision}) => open({prefix: fromLabel(prefix), revision}),
     field("Prefix", {name: "prefix", value: keyLabel(shown.prefix ?? ""), spellcheck: "false", autocomplete: "off"}),
     numberField("From revision", {name: "revision", value: shown.revision ?? "", placeholder: "now"}),
     element("button", {type: "submit"}, "Watch"),
