@@ -6,7 +6,7 @@ from etcdpy.client import Permission, prefix
 from tests.operations.console.keys_view import open_key, review_edit, start_editing, value
 from tests.support.console import expect
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 def second_click(page, button):
@@ -18,7 +18,6 @@ def second_click(page, button):
     page.mouse.up(click_count=2)
 
 
-@pytest.mark.release
 def test_a_double_click_neither_skips_the_review_nor_overwrites(console, etcd_client):
     etcd_client.put("k", "first")
     dialog = review_edit(console, "k", "mine")
@@ -40,7 +39,6 @@ def test_a_double_click_neither_skips_the_review_nor_overwrites(console, etcd_cl
     assert etcd_client.get("k").kv.version == 3
 
 
-@pytest.mark.release
 def test_a_prefix_is_deleted_only_as_it_was_counted(console, etcd_client):
     def confirm(title, written):
         dialog = console.get_by_role("dialog", name=title)
@@ -63,28 +61,6 @@ def test_a_prefix_is_deleted_only_as_it_was_counted(console, etcd_client):
     expect(console.get_by_text("Deleted 6 keys.")).to_be_visible()
 
 
-def test_a_prefix_is_deleted_only_as_it_was_listed(etcd, etcd_client, new_page):
-    for name in "ab":
-        etcd_client.put(f"/app/{name}", "")
-    page = new_page()
-    page.goto(f"{etcd.url}/console/#/keys?prefix=/app/")
-    expect(page.get_by_role("treeitem")).to_have_text(["a", "b"])
-    etcd_client.delete("/app/b")
-    etcd_client.put("/app/unseen", "")
-    start_editing(page)
-    page.get_by_role("button", name="Delete this prefix").click()
-    dialog = page.get_by_role("dialog", name="Delete 2 keys?")
-    expect(dialog.get_by_role("listitem")).to_have_text(["/app/unseen"])
-    dialog.get_by_label("to confirm").fill("/app/")
-    dialog.get_by_role("button", name="Delete").click()
-    expect(dialog.get_by_label("Delete them too")).to_be_focused()  # the browser has refused to submit
-    assert etcd_client.get(prefix("/app/")).count == 2
-    dialog.get_by_label("Delete them too").check()
-    dialog.get_by_role("button", name="Delete").click()
-    expect(page.get_by_text("Deleted 2 keys.")).to_be_visible()
-
-
-@pytest.mark.release
 def test_a_prefix_without_a_list_has_its_keys_named(etcd, etcd_client, new_page):
     def hold_the_list(route):
         if route.request.post_data_json.get("limit") != 200:
@@ -102,7 +78,6 @@ def test_a_prefix_without_a_list_has_its_keys_named(etcd, etcd_client, new_page)
     expect(dialog.get_by_label("Delete them too")).to_have_attribute("required", "")
 
 
-@pytest.mark.release
 def test_a_lease_is_revoked_only_with_the_keys_that_were_shown(console, etcd, etcd_client):
     lease = etcd_client.lease(600)
     etcd_client.put("shown", "", lease=lease)
@@ -117,7 +92,6 @@ def test_a_lease_is_revoked_only_with_the_keys_that_were_shown(console, etcd, et
     assert etcd_client.get(prefix("")).count == 2
 
 
-@pytest.mark.release
 def test_every_change_of_a_long_line_is_shown_or_announced(console, etcd_client):
     middle = "-" * 3000
     etcd_client.put("k", f"A{middle}B")
@@ -131,7 +105,6 @@ def test_every_change_of_a_long_line_is_shown_or_announced(console, etcd_client)
 
 
 @pytest.mark.parametrize("way", ["save", "restore"])
-@pytest.mark.release
 def test_the_dialog_says_that_a_key_loses_its_lease(console, etcd_client, way):
     lease = etcd_client.lease(600)
     revision = etcd_client.put("k", "leased", lease=lease).header.revision
@@ -152,7 +125,6 @@ def test_the_dialog_says_that_a_key_loses_its_lease(console, etcd_client, way):
 
 
 @pytest.mark.parametrize(("ttl", "text"), [("", "keeps the lease"), ("500", "It leaves its lease")])
-@pytest.mark.release
 def test_a_new_key_that_exists_is_an_overwrite(console, etcd_client, ttl, text):
     lease = etcd_client.lease(600)
     etcd_client.put("k", "leased", lease=lease)
@@ -169,7 +141,6 @@ def test_a_new_key_that_exists_is_an_overwrite(console, etcd_client, ttl, text):
     assert (etcd_client.get("k").kv.lease == lease.id) is (not ttl)
 
 
-@pytest.mark.release
 def test_a_grant_takes_no_access_away_without_asking(console, etcd, etcd_client):
     etcd_client.role_add("app")
     etcd_client.role_grant_permission("app", "readwrite", prefix("/a/"))

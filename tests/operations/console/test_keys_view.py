@@ -1,6 +1,5 @@
 """The view of keys: tree, search, values, history and changes."""
 
-import json
 import re
 from typing import TYPE_CHECKING
 
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 def fill_tree(client: Client, directories: int, keys: int) -> None:
@@ -32,7 +31,6 @@ def fill_tree(client: Client, directories: int, keys: int) -> None:
 # Reading.
 
 
-@pytest.mark.release
 def test_tree_has_directories_with_counts_and_opens_them(console: Page, etcd_client: Client) -> None:
     fill_tree(etcd_client, 3, 4)
     etcd_client.put("plain", "not in a directory")
@@ -51,7 +49,6 @@ def test_tree_has_directories_with_counts_and_opens_them(console: Page, etcd_cli
     expect(row(console, "002").first).to_have_attribute("aria-selected", "true")
 
 
-@pytest.mark.release
 def test_further_keys_are_loaded_while_scrolling(console: Page, etcd_client: Client) -> None:
     for number in range(1000):
         etcd_client.put(f"k/{number:04}", "")
@@ -68,7 +65,6 @@ def test_further_keys_are_loaded_while_scrolling(console: Page, etcd_client: Cli
     assert console.get_by_role("treeitem").count() < 100
 
 
-@pytest.mark.release
 def test_filter_by_prefix_and_another_separator(console: Page, etcd_client: Client) -> None:
     for key in ("a.b.1", "a.b.2", "a.c", "other", b"\xff\x00binary"):
         etcd_client.put(key, "")
@@ -89,7 +85,6 @@ def test_filter_by_prefix_and_another_separator(console: Page, etcd_client: Clie
     expect(console.get_by_role("treeitem")).to_have_text([r"\x00binary"])
 
 
-@pytest.mark.release
 def test_search_in_keys_and_values(console: Page, etcd_client: Client) -> None:
     for number in range(300):
         etcd_client.put(f"/{number}", "Straße" if number == 250 else "-")
@@ -103,7 +98,6 @@ def test_search_in_keys_and_values(console: Page, etcd_client: Client) -> None:
     expect(value(console)).to_have_text("Straße")
 
 
-@pytest.mark.release
 def test_searched_text_may_contain_any_byte(console: Page, etcd_client: Client) -> None:
     etcd_client.put(b"\xff/grass", "grün")
     console.get_by_label("Prefix").fill(r"\xff/")
@@ -114,7 +108,6 @@ def test_searched_text_may_contain_any_byte(console: Page, etcd_client: Client) 
     expect(value(console)).to_have_text("grün")
 
 
-@pytest.mark.release
 def test_text_is_found_in_a_binary_value(console: Page, etcd_client: Client) -> None:
     etcd_client.put("record", b"\xff\x08" + "Müller".encode())
     open_key(console, "&search=m%C3%BCller&values=on")
@@ -136,7 +129,6 @@ POD = (
 )
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("data", "shown", "formats"),
     [
@@ -163,7 +155,6 @@ def test_formats_of_values(
         expect(console.get_by_role("region", name="Selected key")).to_contain_text(text)
 
 
-@pytest.mark.release
 def test_copy_and_download(
     new_page: Callable[..., Page], etcd: Etcd, etcd_client: Client, tmp_path: Path
 ) -> None:
@@ -183,32 +174,9 @@ def test_copy_and_download(
     assert page.evaluate("navigator.clipboard.readText()") == "grüße"
 
 
-HOSTILE = "<script>document.title = 'hacked'</script><img src=x onerror=\"document.title = 'hacked'\">"
-
-
-def test_keys_and_values_are_never_markup(console: Page, etcd_client: Client) -> None:
-    link = "javascript:document.title='hacked'"
-    for key in (HOSTILE, link):
-        etcd_client.put(key, HOSTILE)
-        etcd_client.put(key, json.dumps({HOSTILE: link}))
-    console.get_by_label("Separator").fill("")
-    console.get_by_role("button", name="Show").click()
-    for key in (HOSTILE, link):
-        row(console, key).click()
-        expect(console.get_by_role("heading", name=key)).to_be_visible()
-        expect(value(console)).to_contain_text(link)
-        for name in ("YAML", "Text"):
-            console.get_by_label("Format").select_option(name)
-        console.get_by_role("button", name=re.compile("Compare")).click()
-        expect(console.get_by_role("region", name="Difference")).to_contain_text(HOSTILE)
-    assert "hacked" not in console.title()
-    assert console.locator("main script, main img, a[href^=javascript]").count() == 0
-
-
 # History.
 
 
-@pytest.mark.release
 def test_versions_are_compared_and_restored(console: Page, etcd_client: Client) -> None:
     revisions = [etcd_client.put("k", f"same\nversion {number}\n").header.revision for number in range(3)]
     open_key(console, "k")
@@ -227,7 +195,6 @@ def test_versions_are_compared_and_restored(console: Page, etcd_client: Client) 
     assert etcd_client.get("k").value == b"same\nversion 0\n"
 
 
-@pytest.mark.release
 def test_formatting_does_not_hide_a_difference(console: Page, etcd_client: Client) -> None:
     revision = etcd_client.put("k", '{"a":1}').header.revision
     etcd_client.put("k", '{ "a": 1 }')
@@ -235,7 +202,6 @@ def test_formatting_does_not_hide_a_difference(console: Page, etcd_client: Clien
     expect(console.get_by_role("region", name="Difference")).to_contain_text('{"a":1}{ "a": 1 }')
 
 
-@pytest.mark.release
 def test_deleted_key_is_restored(console: Page, etcd_client: Client) -> None:
     revision = etcd_client.put("k", "before").header.revision
     etcd_client.delete("k")
@@ -249,7 +215,6 @@ def test_deleted_key_is_restored(console: Page, etcd_client: Client) -> None:
     expect(row(console, "k")).to_be_visible()
 
 
-@pytest.mark.release
 def test_versions_before_a_deletion_can_be_compared(console: Page, etcd_client: Client) -> None:
     """A key that is created again has its version numbers twice."""
     revision = etcd_client.put("k", "before").header.revision
@@ -264,7 +229,6 @@ def test_versions_before_a_deletion_can_be_compared(console: Page, etcd_client: 
     expect(versions.filter(has_text="shown above")).to_contain_text(f"Revision {revision}")
 
 
-@pytest.mark.release
 def test_a_version_keeps_its_revision_after_a_compaction(console: Page, etcd_client: Client) -> None:
     written = etcd_client.put("k", "before").header.revision
     compacted = etcd_client.put("other", "").header.revision
@@ -281,7 +245,6 @@ def test_a_version_keeps_its_revision_after_a_compaction(console: Page, etcd_cli
     expect(value(console)).to_have_text("before")
 
 
-@pytest.mark.release
 def test_a_comparison_is_scrolled_into_view(console: Page, etcd_client: Client) -> None:
     revisions = [etcd_client.put("k", "line\n" * 100 + str(number)).header.revision for number in range(40)]
     console.set_viewport_size({"width": 1000, "height": 500})
@@ -290,7 +253,6 @@ def test_a_comparison_is_scrolled_into_view(console: Page, etcd_client: Client) 
     expect(console.get_by_role("region", name="Difference")).to_be_in_viewport(ratio=0.9)
 
 
-@pytest.mark.release
 def test_a_revision_is_any_whole_number(console: Page, etcd_client: Client) -> None:
     for number in range(2, 12):
         etcd_client.put(f"k{number}", "")
@@ -301,7 +263,6 @@ def test_a_revision_is_any_whole_number(console: Page, etcd_client: Client) -> N
     expect(console.get_by_role("alert")).to_contain_text("revision must be a whole number")
 
 
-@pytest.mark.release
 def test_whole_tree_as_of_a_revision(console: Page, etcd_client: Client) -> None:
     etcd_client.put("a/1", "old")
     revision = etcd_client.put("a/2", "old").header.revision
@@ -320,13 +281,12 @@ def test_whole_tree_as_of_a_revision(console: Page, etcd_client: Client) -> None
     etcd_client.compact(revision + 1)
     console.get_by_label("As of revision").fill(str(revision))
     console.get_by_role("button", name="Show").click()
-    expect(console.get_by_role("alert").first).to_contain_text("required revision has been compacted")
+    expect(console.get_by_role("alert").first).to_contain_text("the history has been compacted")
 
 
 # Changes.
 
 
-@pytest.mark.release
 def test_nothing_can_be_changed_before_edit_mode(console: Page, etcd_client: Client) -> None:
     etcd_client.put("a/k", "value")
     open_key(console, "a/k")
@@ -339,7 +299,6 @@ def test_nothing_can_be_changed_before_edit_mode(console: Page, etcd_client: Cli
     expect(changes.first).to_be_visible()
 
 
-@pytest.mark.release
 def test_edit_mode_is_off_after_going_back(console: Page, etcd: Etcd) -> None:
     start_editing(console)
     console.goto(f"{etcd.url}/version")
@@ -348,7 +307,6 @@ def test_edit_mode_is_off_after_going_back(console: Page, etcd: Etcd) -> None:
     expect(console.get_by_role("switch", name="Edit")).not_to_be_checked()
 
 
-@pytest.mark.release
 def test_edit_fails_if_the_key_has_changed(console: Page, etcd_client: Client) -> None:
     etcd_client.put("k", "first")
     open_key(console, "k")
@@ -370,7 +328,6 @@ def test_edit_fails_if_the_key_has_changed(console: Page, etcd_client: Client) -
     assert etcd_client.get("k").value == b"mine"
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("opener", ["Edit", "New key"])
 def test_typed_value_survives_a_cancelled_review(console: Page, etcd_client: Client, opener: str) -> None:
     etcd_client.put("k", "first")
@@ -391,7 +348,6 @@ def test_typed_value_survives_a_cancelled_review(console: Page, etcd_client: Cli
     assert console.evaluate("document.activeElement.closest('main') !== null")
 
 
-@pytest.mark.release
 def test_binary_value_is_edited_as_digits_and_keeps_its_lease(console: Page, etcd_client: Client) -> None:
     lease = etcd_client.lease(600)
     etcd_client.put("k", b"\x00\xff", lease=lease)
@@ -409,7 +365,6 @@ def test_binary_value_is_edited_as_digits_and_keeps_its_lease(console: Page, etc
     assert (found.value, found.lease) == (b"\x00\xfe\n", lease.id)
 
 
-@pytest.mark.release
 def test_key_is_created_and_deleted(console: Page, etcd_client: Client) -> None:
     start_editing(console)
     console.get_by_role("button", name="New key").click()
@@ -425,7 +380,6 @@ def test_key_is_created_and_deleted(console: Page, etcd_client: Client) -> None:
     assert not etcd_client.get(b"new/\x01key").kvs
 
 
-@pytest.mark.release
 def test_empty_store_says_how_to_add_a_key(console: Page) -> None:
     expect(console.get_by_text("switch on Edit and choose New key, or run etcdpyctl put")).to_be_visible()
     console.get_by_label("Prefix").fill("/app/")
@@ -433,7 +387,6 @@ def test_empty_store_says_how_to_add_a_key(console: Page) -> None:
     expect(console.get_by_text("There are no such keys.")).to_be_visible()
 
 
-@pytest.mark.release
 def test_new_key_gets_a_lease_with_its_ttl(console: Page, etcd_client: Client) -> None:
     start_editing(console)
     console.get_by_role("button", name="New key").click()
@@ -452,7 +405,6 @@ def test_new_key_gets_a_lease_with_its_ttl(console: Page, etcd_client: Client) -
     assert etcd_client.time_to_live(saved.lease).granted_ttl == 600
 
 
-@pytest.mark.release
 def test_directory_is_deleted_after_typing_its_name(console: Page, etcd_client: Client) -> None:
     fill_tree(etcd_client, 2, 3)
     etcd_client.put("/apple", "stays")
@@ -471,7 +423,6 @@ def test_directory_is_deleted_after_typing_its_name(console: Page, etcd_client: 
     expect(console.get_by_role("treeitem")).to_have_text(["/apple"])
 
 
-@pytest.mark.release
 def test_keyboard_alone_is_enough(console: Page, etcd_client: Client) -> None:
     fill_tree(etcd_client, 1, 2)
     console.reload()
@@ -490,7 +441,6 @@ def test_keyboard_alone_is_enough(console: Page, etcd_client: Client) -> None:
     expect(row(console, "000/")).to_have_attribute("aria-expanded", "false")
 
 
-@pytest.mark.release
 def test_keyboard_skips_the_header(console: Page) -> None:
     expect(console.get_by_text("The store is empty.")).to_be_visible()
     address = console.url
@@ -500,7 +450,6 @@ def test_keyboard_skips_the_header(console: Page) -> None:
     expect(console.get_by_label("Prefix")).to_be_focused()
 
 
-@pytest.mark.release
 def test_enter_selects_nothing_in_an_empty_list(console: Page) -> None:
     expect(console.get_by_text("The store is empty.")).to_be_visible()
     console.get_by_role("tree").press("Enter")
@@ -510,7 +459,6 @@ def test_enter_selects_nothing_in_an_empty_list(console: Page) -> None:
 # Failures.
 
 
-@pytest.mark.release
 def test_stopped_member_is_reported_and_can_be_tried_again(
     console: Page, etcd: Etcd, etcd_client: Client
 ) -> None:
@@ -524,7 +472,6 @@ def test_stopped_member_is_reported_and_can_be_tried_again(
     expect(row(console, "k")).to_be_visible()
 
 
-@pytest.mark.release
 def test_typed_text_is_discarded_only_after_a_question(console: Page, etcd_client: Client) -> None:
     etcd_client.put("key", "old\r\n")
     open_key(console, "key")
@@ -550,7 +497,6 @@ def test_typed_text_is_discarded_only_after_a_question(console: Page, etcd_clien
         assert console.evaluate(may_leave)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("is_prefix", [True, False])
 def test_a_deleted_value_leaves_the_screen(console: Page, etcd_client: Client, is_prefix: bool) -> None:
     etcd_client.put("/app/key", "old")

@@ -70,6 +70,7 @@ RIGHTS = {
     "maintenance/transfer-leadership": PERMITTED,
     "password": PERMITTED,
     "session": USERS,
+    "session/extend": USERS,
     "top": PERMITTED,
     "usage": PERMITTED,
     "versions": PERMITTED,
@@ -226,7 +227,9 @@ def use_users(page: Page) -> None:
     page.get_by_role("link", name="All users and roles").click()
     submit("Add user", "Add", {"User name": "bob", **passwords})
     submit("Change password", "Change", passwords)
-    submit("Grant role", "Grant", {})
+    page.get_by_role("button", name="Grant role").click()
+    dialog.get_by_role("combobox").select_option("reader")
+    dialog.get_by_role("button", name="Grant").click()
     submit("Revoke role", "Revoke", {})
     # The page only offers to enable authentication while it believes that it is disabled.
     page.route("**/v3/auth/status", lambda route: route.fulfill(json={}))
@@ -282,6 +285,6 @@ def methods_in_sources() -> set[str]:
     files = (Path(etcdpy.operations.console.__file__).parent / "static").rglob("*.js")
     code = "".join(file.read_text() for file in files)
     known = {path for paths in ROUTES.values() for path in paths}
-    return known & set(re.findall(r'"(?:/v3/)?([\w/-]+)"', code)) | set(
-        re.findall(r'callConsole\("(\w+)"', code)
+    return known & set(re.findall(r'"(?:\.\./v3/)?([\w/-]+)"', code)) | set(
+        re.findall(r'callConsole\("([\w/]+)"', code)
     )

@@ -1,6 +1,8 @@
 """Nothing of a session outlives it, and only the serving member can end it."""
 
 import json
+import re
+import time
 from contextlib import closing
 from http.client import HTTPConnection
 
@@ -9,6 +11,7 @@ import pytest
 from etcdpy.client import Client, prefix
 from tests.operations.console.keys_view import open_key, review_edit, start_editing, value
 from tests.support.console import PASSWORD, enable_auth, expect, read_token, sign_in
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.land, pytest.mark.etcd("--bcrypt-cost=4")]
 SECRET = "alice's secret"
@@ -37,7 +40,7 @@ def page(root, etcd, new_page):
 
 def without_checks(page):
     """Keep the page from checking its token by itself, so that the test decides which request is rejected."""
-    page.route("**/console/session", lambda route: route.fulfill(json={"is_root": True}))
+    page.route(re.compile("/console/session(/extend)?$"), lambda route: route.fulfill(json={"is_root": True}))
     return page
 
 
@@ -58,17 +61,104 @@ def end_token_at(page, root, text):
     page.route("**/v3/kv/*", handle)
 
 
-def answer(page, user):
-    """Sign in as a user after the prompt has appeared, or cancel it for None."""
+def answer(page, user, *, discards=False):
+    """Sign in as a user after the prompt has appeared, or cancel it for None. `discards` gives up a draft."""
     expect(page.get_by_text("You are no longer signed in.")).to_be_visible()
     assert SECRET not in page.content()
     if user is None:
         page.get_by_role("dialog", name="Sign in").get_by_role("button", name="Cancel").click()
     else:
         sign_in(page, user)
+    if discards:
+        page.get_by_role("button", name="Discard").click()
     label = "Sign in" if user is None else f"Sign out {user}"
     expect(page.get_by_role("banner").get_by_role("button", name=label)).to_be_visible()
     expect(page.get_by_role("dialog", name="Sign in")).to_have_count(0)
+
+
+def open_editor(page):
+    start_editing(page)
+    page.get_by_role("button", name="Edit", exact=True).click()
+    return page.get_by_role("dialog", name="Edit").get_by_label("Value")
+
+
+@pytest.fixture
+def clocked(root, etcd, new_page):
+    """Like `page`, but it checks its token, by Playwright's clock."""
+    page = new_page()
+    page.clock.install()
+    page.goto(f"{etcd.url}/console/#/keys?prefix=/allowed/&key=/allowed/a")
+    sign_in(page, "alice")
+    expect(page.get_by_text("version 1, shown above")).to_be_visible()
+    expect(page.get_by_text("1 key")).to_be_visible()
+    return page
+
+
+@pytest.mark.etcd("--bcrypt-cost=4", "--auth-token-ttl=3600")
+def test_typing_and_a_watch_in_a_hidden_tab_keep_the_token(root, etcd, new_page):
+    page = new_page()
+    page.clock.install()
+    page.goto(f"{etcd.url}/console/#/watch?prefix=/allowed/")
+    page.evaluate("Object.defineProperty(document, 'hidden', {value: true})")
+    with page.expect_response("**/v3/auth/authenticate") as login:
+        sign_in(page, "alice")
+    headers = {"Authorization": login.value.json()["token"]}
+    expect(page.get_by_text("Watching from revision")).to_be_visible()
+    with page.expect_request(lambda request: (request.post_data or "").endswith('"count_only":true}')):
+        page.clock.fast_forward(5000)
+
+    page.goto(f"{etcd.url}/console/#/keys?prefix=/allowed/&key=/allowed/a")
+    expect(page.get_by_text("version 1, shown above")).to_be_visible()
+    expect(page.get_by_text("1 key")).to_be_visible()
+    area = open_editor(page)
+    typed_at = time.monotonic()
+
+    def is_extended():
+        area.press("x")
+        page.clock.fast_forward(5000)
+        left = page.request.post(f"{etcd.url}/console/session", headers=headers).json()["seconds_left"]
+        return 3600 - left < time.monotonic() - typed_at
+
+    eventually(is_extended)
+
+
+def test_a_draft_waits_for_its_author(clocked, root):
+    page = clocked
+    area = open_editor(page)
+    area.fill("draft")
+    end_token(root)
+    page.clock.fast_forward(5000)
+    prompt = page.get_by_role("dialog", name="Sign in")
+    expect(prompt).to_be_visible()
+    # With a clock that stands still, a slow machine cannot make a pause in the typing.
+    page.clock.pause_at(page.evaluate("Date.now() / 1000") + 60)
+    page.keyboard.type("more\ttext\n")
+    page.clock.resume()
+    assert [field.input_value() for field in prompt.locator("input").all()] == ["alice", ""]
+    question = page.get_by_role("dialog", name="Discard the unsaved changes?")
+    for leave in (lambda: page.keyboard.press("Escape"), lambda: sign_in(page, "root")):
+        leave()
+        expect(question).to_contain_text("sign in as alice")
+        assert page.locator("textarea").count() == 0
+        assert "/allowed/" not in page.content()
+        page.keyboard.press("Escape")
+    sign_in(page, "alice")
+    expect(area).to_be_focused()
+    page.keyboard.type(" continued")
+    page.get_by_role("button", name="Review").click()
+    page.get_by_role("button", name="Save").click()
+    expect(value(page)).to_have_text("draft continued")
+
+
+@pytest.mark.release
+def test_a_draft_survives_the_enabling_of_authentication(console, etcd_client):
+    etcd_client.put("k", "old")
+    dialog = review_edit(console, "k", "draft")
+    enable_auth(etcd_client)
+    dialog.get_by_role("button", name="Save").click()
+    sign_in(console, "root")
+    expect(value(console)).to_have_text("draft")
+    expect(console.get_by_role("button", name="Sign out root")).to_be_visible()
 
 
 @pytest.mark.release
@@ -92,12 +182,8 @@ def test_signing_out_clears_the_address(page):
 
 
 @pytest.mark.release
-def test_an_idle_page_is_cleared_when_its_token_ends(root, etcd, new_page):
-    page = new_page()
-    page.clock.install()
-    page.goto(f"{etcd.url}/console/#/keys?prefix=/allowed/&key=/allowed/a")
-    sign_in(page, "alice")
-    expect(page.get_by_text("version 1, shown above")).to_be_visible()
+def test_an_idle_page_is_cleared_when_its_token_ends(clocked, root):
+    page = clocked
     end_token(root)
     page.clock.fast_forward(5000)
     answer(page, None)
@@ -123,7 +209,7 @@ def test_only_its_author_continues_a_change(page, root, successor):
     dialog = review_edit(page, "/allowed/a", "typed by alice")
     end_token_at(page, root, '"compare"')
     dialog.get_by_role("button", name="Save").click()
-    answer(page, successor)
+    answer(page, successor, discards=successor == "root")
     if successor == "root":
         expect(page.get_by_role("alert")).to_contain_text("The session has ended. Nothing was changed.")
         open_key(page, "/allowed/a")
@@ -145,7 +231,7 @@ def test_a_watch_ends_with_its_session(page, root, etcd):
     assert SECRET not in page.content()
 
 
-@pytest.mark.parametrize("kind", ["simple", "jwt"])
+@pytest.mark.parametrize("kind", [pytest.param("simple", marks=pytest.mark.release), "jwt"])
 def test_a_page_without_a_network_is_cleared_when_its_token_expires(etcd_servers, new_page, tmp_path, kind):
     (tmp_path / "key").write_text("k" * 32)
     jwt = f"--auth-token=jwt,sign-method=HS256,ttl=1h,priv-key={tmp_path / 'key'}"
@@ -158,6 +244,8 @@ def test_a_page_without_a_network_is_cleared_when_its_token_expires(etcd_servers
         page.goto(f"{etcd.url}/console/#/keys?prefix=/allowed/&key=/allowed/a")
         sign_in(page, "alice")
         expect(page.get_by_text("version 1, shown above")).to_be_visible()
+        area = open_editor(page)
+        area.fill("draft")
         page.context.set_offline(True)
         page.clock.fast_forward("55:00")
         assert SECRET in page.content()
@@ -165,7 +253,8 @@ def test_a_page_without_a_network_is_cleared_when_its_token_expires(etcd_servers
         assert SECRET not in page.content()
         page.context.set_offline(False)
         answer(page, "alice")
-        expect(value(page)).to_have_text(SECRET)
+        expect(area).to_have_value("draft")
+        expect(value(page).first).to_have_text(SECRET)
         page.close()
 
 

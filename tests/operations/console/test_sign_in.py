@@ -62,6 +62,17 @@ def test_a_cancelled_dialog_opens_only_on_request(signed_out: Page) -> None:
     expect(page.get_by_label("Value", exact=True)).to_have_text("value of a")
 
 
+def test_the_warning_of_a_lost_quorum_ends_with_it(signed_out: Page) -> None:
+    page = signed_out
+    refusal = {"code": 14, "message": "etcdserver: no leader"}
+    page.route("**/v3/auth/status", lambda route: route.fulfill(status=503, json=refusal))
+    page.reload()
+    warning = page.get_by_text("This member has no quorum")
+    expect(warning).to_be_visible()
+    page.unroute("**/v3/auth/status")
+    expect(warning).to_be_hidden()
+
+
 def test_an_invalid_token_asks_again(signed_out: Page, etcd: Etcd) -> None:
     page = signed_out
     sign_in(page, "alice")

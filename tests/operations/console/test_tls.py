@@ -1,5 +1,6 @@
 """The console over https, with HTTP/2 and client certificates, also on three members with one down."""
 
+import hashlib
 import http.client
 import json
 from typing import TYPE_CHECKING, Any
@@ -8,6 +9,7 @@ import pytest
 
 from etcdpy.client import Client, Tls
 from etcdpy.testing.cluster import Cluster, ClusterMember
+from tests.operations.console.keys_view import review_edit
 from tests.support.console import enable_auth, expect, read_token, sign_in
 from tests.support.pki import Authority
 from tests.support.programs import candidate_kind
@@ -103,6 +105,16 @@ def test_every_view_works_with_a_member_down(
             page.get_by_role("navigation").get_by_role("link", name=view).click()
             expect(page.get_by_text(text)).to_be_visible()
         expect(page.get_by_role("alert")).to_have_count(0)
+        review_edit(page, "/allowed/a", "changed").get_by_role("button", name="Save").click()
+        expect(page.get_by_text("Saved.")).to_be_visible()
+        page.get_by_role("link", name="Cluster").click()
+        page.evaluate("window.showSaveFilePicker = undefined")
+        expect(page.get_by_role("heading", name="Activity of")).to_be_visible()
+        page.get_by_role("button", name="Download a snapshot").click()
+        with page.expect_download() as started:
+            page.get_by_role("dialog").get_by_role("button", name="Download").click()
+        snapshot = started.value.path().read_bytes()
+        assert hashlib.sha256(snapshot[:-32]).digest() == snapshot[-32:]
 
 
 def test_client_certificate_with_a_common_name(

@@ -33,8 +33,11 @@ def test_events_appear_while_they_happen(console: Page, etcd_client: Client) -> 
     sockets = []
     console.on("websocket", lambda socket: sockets.append(socket))
     console.get_by_role("navigation").get_by_role("link", name="Watch").click()
+    # The view of keys has a field with the same label.
+    expect(console.get_by_text("Watching from revision 2.")).to_be_visible()
     console.get_by_label("Prefix").fill("/a/")
-    console.get_by_role("button", name="Watch").click()
+    with console.expect_websocket():
+        console.get_by_role("button", name="Watch").click()
     expect(console.get_by_role("status").get_by_text("Watching from revision 2.")).to_be_visible()
     etcd_client.put("/b/1", "outside of the prefix")
     etcd_client.put("/a/1", "first")
@@ -122,12 +125,12 @@ def test_history_is_replayed_and_survives_a_restart(console: Page, etcd: Etcd, e
     console.goto(f"{etcd.url}/console/#/watch?revision=2")
     expect(console.get_by_text("Watching from revision 4. Earlier events are compacted.")).to_be_visible()
     rows = console.get_by_role("grid").get_by_role("row")
-    expect(rows).to_have_count(2)
+    expect(rows).to_contain_text(["value 5", "value 4", "revisions 2 to 3 are compacted"])
     etcd.stop()
     expect(console.get_by_text("Trying again")).to_be_visible()
     etcd.start()
     etcd_client.put("key", "value 6")
-    expect(rows).to_have_count(3)
+    expect(rows).to_have_count(4)
     expect(rows.first).to_contain_text("value 6")
 
 
@@ -167,7 +170,24 @@ def test_a_watch_follows_a_store_that_starts_empty(console: Page, etcd: Etcd, et
     etcd.start()
     etcd_client.put("key", "afterwards")
     expect(console.get_by_text("The store was replaced after revision 6.")).to_be_visible()
-    expect(console.get_by_role("grid").get_by_role("row")).to_contain_text("afterwards")
+    expect(console.get_by_role("grid").get_by_role("row")).to_contain_text(["afterwards", "was replaced"])
+
+
+def test_an_idle_watch_resumes_without_a_gap(etcd: Etcd, etcd_client: Client, new_page) -> None:
+    page = new_page()
+    page.clock.install()
+    with page.expect_websocket() as opened:
+        page.goto(f"{etcd.url}/console/#/watch?prefix=quiet")
+    expect(page.get_by_text("Watching from revision 2.")).to_be_visible()
+    for _ in range(3):
+        revision = etcd_client.put("other", "").header.revision
+    with opened.value.expect_event("framereceived"):
+        page.clock.fast_forward(20_000)
+    etcd_client.compact(revision)
+    etcd.stop()
+    etcd.start()
+    expect(page.get_by_text(f"Watching from revision {revision + 1}.")).to_be_visible()
+    expect(page.get_by_role("row")).to_have_count(0)
 
 
 def test_watches_in_seven_tabs_leave_connections_free(console: Page, etcd: Etcd, etcd_client: Client) -> None:

@@ -124,7 +124,7 @@ export async function authenticate(name, password) {
 
 /** Return `isRoot` and `expiresAt` of the current session. Only `isActive` extends the life of a simple token. */
 export async function readSession(isActive) {
-  return decodeSession(await callConsole(isActive ? "session/extend" : "session"));
+  return decodeSession(await (isActive ? callConsole("session/extend") : callConsole("session")));
 }
 
 function decodeSession({is_root: isRoot, seconds_left: secondsLeft}) {

@@ -127,7 +127,7 @@ function keepChecking() {
     window.addEventListener(type, () => (isActive = true), {capture: true, passive: true});
   }
   setInterval(check, CHECK_MS);
-  setInterval(() => isActive && check(), TICK_MS);
+  setInterval(() => isActive && currentSession().expiresAt - Date.now() < GRACE_MS && check(), TICK_MS);
   // A single long timer would stand still while the computer sleeps.
   setInterval(() => Date.now() > currentSession().expiresAt + GRACE_MS && renewSession(), TICK_MS);
 }

@@ -2,7 +2,7 @@
 //
 // The Kubernetes schemas are not available here, so only the kind and metadata are named. Other fields are numbered.
 
-import {toArray, toReadableText, toText} from "../bytes.js";
+import {asciiLabel, toArray, toReadableText, toText} from "../bytes.js";
 import {toYaml as treeToYaml} from "./json.js";
 
 const MAGIC = "k8s\0";
@@ -30,6 +30,8 @@ const METADATA = {
   17: "managedFields",
 };
 const MAPS = new Set(["labels", "annotations"]);
+// Kinds, labels and annotations are text. If one is no valid UTF-8, its bytes are escaped.
+const showText = (value = "") => JSON.stringify(toText(String(value)) ?? asciiLabel(value));
 
 /** Return whether a value is a Kubernetes object in protobuf. */
 export function isKubernetes(bytes) {
@@ -45,7 +47,7 @@ export function toYaml(bytes) {
     return null;
   }
   const [metadata, ...rest] = object;
-  const pairs = type.map(({number, value}) => [`"${TYPE_META[number] ?? number}"`, showValue(value, NESTED_MAX)]);
+  const pairs = type.map(({number, value}) => [`"${TYPE_META[number] ?? number}"`, showText(value)]);
   if (metadata?.number === 1 && typeof metadata.value === "string" && readFields(metadata.value)) {
     pairs.push(['"metadata"', showMetadata(readFields(metadata.value))]);
   } else if (metadata) {
@@ -65,7 +67,7 @@ function showMetadata(fields) {
     if (MAPS.has(name)) {
       const entry = readFields(value) ?? [];
       const map = pairs.get(name) ?? {pairs: []};
-      map.pairs.push([1, 2].map((part) => showValue(String(find(entry, part) ?? ""), NESTED_MAX)));
+      map.pairs.push([showText(find(entry, 1)), showText(find(entry, 2))]);
       pairs.set(name, map);
     } else if (name === "managedFields") {
       pairs.set(name, JSON.stringify("(not shown)"));
@@ -101,7 +103,7 @@ function showValue(value, depth) {
   if (typeof value !== "string") {
     return String(value);
   }
-  const text = depth < NESTED_MAX ? toReadableText(value) : toText(value);
+  const text = toReadableText(value);
   if (text !== null) {
     return JSON.stringify(text);
   }

@@ -97,6 +97,9 @@ async function* watchFrom(prefix, position, signal) {
       position.next ||= createdAt + 1n;
       const wait = position.next > createdAt + 1n ? ` The store is only at revision ${createdAt}.` : "";
       yield {message: `Watching from revision ${position.next}.${position.note}${wait}`};
+    } else if (!result.events && !events.length && revision >= position.next) {
+      // A progress notification: all events up to its revision have arrived.
+      position.next = revision + 1n;
     }
     events = events.concat((result.events ?? []).map((event) => decodeEvent(event, createdAt)));
     if (events.length && !result.fragment) {

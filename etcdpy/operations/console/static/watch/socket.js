@@ -5,7 +5,11 @@
 
 import {parseStreamMessage, stream} from "../api.js";
 import {CallError, UNAVAILABLE, isAborted, watchError} from "../errors.js";
+import {every} from "../repeat.js";
 import {currentSession, sessionEvents} from "../session.js";
+
+// Reverse proxies end a silent connection, often after a minute. The response also says where the watch can resume.
+const PROGRESS_MS = 20_000;
 
 /** Create a watch and yield its responses. It ends only with an error, which is transient if the connection drops. */
 export async function* watchResponses(request, signal) {
@@ -49,6 +53,7 @@ async function* overSocket(request, signal) {
   socket.addEventListener("open", () => {
     wasOpen = true;
     socket.send(JSON.stringify(request));
+    every(PROGRESS_MS, () => socket.send(JSON.stringify({progress_request: {}})), signal);
   });
   socket.addEventListener("message", ({data}) => {
     messages.push(data);
