@@ -225,6 +225,7 @@ async def test_watch_sends_events_while_the_request_continues(tmp_path: Path) ->
         head = await peer.head()
         assert (head.status, head.headers["transfer-encoding"]) == (200, "chunked")
         assert head.headers["grpc-metadata-content-type"] == "application/grpc"
+        assert head.headers["x-accel-buffering"] == "no"
         created = json.loads(await peer.receive_chunk())["result"]
         assert (created["created"], created["watch_id"]) == (True, "7")
         member.write(b"key", b"one")

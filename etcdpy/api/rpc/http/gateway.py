@@ -78,6 +78,8 @@ HTTP_STATUS = {
 }
 
 _FROM_GRPC = {"Grpc-Metadata-Content-Type": "application/grpc"}
+# By default, nginx holds a response back until its buffer is full, so a watch would seem to hang.
+_STREAM_HEADERS = {"Content-Type": JSON, **_FROM_GRPC, "X-Accel-Buffering": "no"}
 _METADATA_PREFIX = "grpc-metadata-"
 # Standard HTTP headers are passed on with a prefix, so that they are not mistaken for gRPC metadata. Other
 # headers are dropped.
@@ -274,7 +276,7 @@ class Gateway:
             messages = call.take_messages()
             if messages:
                 if not request.status:
-                    await request.start_response({"Content-Type": JSON, **_FROM_GRPC})
+                    await request.start_response(_STREAM_HEADERS)
                 await self._write_results(request, route, call, messages)
                 call.mark_written(messages)
             elif call.closed:
