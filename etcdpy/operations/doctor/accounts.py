@@ -1,4 +1,4 @@
-"""Reads the users and roles of each member, which neither the hashes nor the members' comparisons cover.
+"""Reads the users and roles of each member, which the hashes do not cover.
 
 Each request goes through the raft log, and the member that receives it answers from its own database.
 """
@@ -13,8 +13,10 @@ from etcdpy.client.errors import EtcdError
 from etcdpy.foundation import threads
 from etcdpy.operations.doctor.visits import NO_RESPONSE, error_text
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.auth_pb2 import Role
 lazy from etcdpy.operations.doctor.observations import Accounts
 lazy from etcdpy.operations.doctor.visits import Visit
+lazy from etcdpy.state.auth.rights import rights_of
 
 if TYPE_CHECKING:
     Facts = Iterator[tuple[str, object]]
@@ -79,12 +81,7 @@ def _all_facts(visit: Visit) -> Facts:
         yield f'user "{name}"', frozenset(user.roles)
     for name in filter(_is_exact, source.call(rpcs.ROLE_LIST, pb.AuthRoleListRequest(), token).roles):
         role = source.call(rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=name), token)
-        yield (
-            f'role "{name}"',
-            frozenset(
-                (permission.permType, permission.key, permission.range_end) for permission in role.perm
-            ),
-        )
+        yield f'role "{name}"', rights_of(Role(keyPermission=role.perm))
 
 
 def _is_exact(name: str) -> bool:

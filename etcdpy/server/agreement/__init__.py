@@ -26,10 +26,10 @@ The invariants are:
 - A member that differs is replaced only if damage of its own explains the difference. Its file is kept.
 """
 
-# The subjects in which two members can differ.
 KEYS = "keys"
 ACCOUNTS = "users and roles"
 LEASES = "leases"
+SUBJECTS = (KEYS, ACCOUNTS, LEASES)  # in which two members can differ, gravest first
 
 MANUAL = "see docs/operate/corruption.md in etcdpy's source, or run `etcdpyctl doctor`"
 DECIDE = f"start the members that are down, or choose the right data, {MANUAL}"

@@ -205,7 +205,10 @@ class Comparison:
         def scanned(sums: Sums | None) -> None:
             has_marks = self._member.state.damage.has_file
             mark = trail.mark(min(question.report.applied, trail.applied)) if has_marks else None
-            done(Answer(self.standing.own_report(), trail.epoch, mark, sums, self._scans.is_possible))
+            known = self.standing.difference(question.report.member_id)
+            is_wrong = known is not None and known.is_confirmed and known.subject != KEYS
+            report = self.standing.own_report()
+            done(Answer(report, trail.epoch, mark, sums, self._scans.is_possible, is_wrong))
 
         if question.span is None:
             scanned(None)
@@ -260,12 +263,10 @@ class Comparison:
         has_equal_records = peer.mark is None or offset == peer.offset
         peer.mark = ours
         peer.offset = offset
-        peer.subject = _differing_subject(ours, theirs)
+        peer.subject = _differing_subject(ours, theirs, self.standing.difference(peer.id))
         if subject := peer.subject if has_equal_records else KEYS:
-            difference = Difference(
-                ours.applied, ours.revision, subject=subject, has_equal_keys=subject != KEYS
-            )
-            self._differs(peer, difference, is_in_marks=True)
+            found = Difference(ours.applied, ours.revision, subject=subject, has_equal_keys=subject != KEYS)
+            self._differs(peer, found, is_in_marks=True)
         elif peer.is_proven:
             self.standing.equals(peer.id, ours.applied)
 
@@ -274,7 +275,8 @@ class Comparison:
         peer.needs_whole = False
         if not difference.has_equal_keys:
             peer.keys_differed_at = max(difference.applied, peer.keys_differed_at)
-        is_new = self.standing.is_new(peer.id, difference)
+        known = self.standing.difference(peer.id)
+        is_new = known is None or known.gives_way_to(difference)
         if is_new:
             self._poll_at = 0.0  # tell the peer, and ask the others
             self._await_votes(self._peers.values())
@@ -432,11 +434,12 @@ class Comparison:
         HashRound(self._member, self._hash_kv, self._calls, self._platform.loop, member_ids, ended).start()
 
 
-def _differing_subject(ours: Mark, theirs: Mark) -> str:
-    """Return what two marks of one entry show to be different, or ""."""
+def _differing_subject(ours: Mark, theirs: Mark, known: Difference | None) -> str:
+    """Return what differs in two marks of one entry, or "". Without a digest, accounts stay as known."""
     if ours.revision != theirs.revision:
         return KEYS
-    if theirs.accounts not in (None, ours.accounts):
+    did_differ = known is not None and known.subject == ACCOUNTS
+    if did_differ if theirs.accounts is None else theirs.accounts != ours.accounts:
         return ACCOUNTS
     return "" if theirs.leases in (None, ours.leases) else LEASES
 

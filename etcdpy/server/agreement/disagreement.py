@@ -38,6 +38,10 @@ class Difference:
     subject: str = KEYS
     has_equal_keys: bool = False
 
+    def gives_way_to(self, later: Difference) -> bool:
+        """Return whether a later result changes the subject. Differing keys hide all other subjects."""
+        return self.has_equal_keys and self.subject != later.subject
+
 
 class Disagreement:
     """The stored differences of one member.

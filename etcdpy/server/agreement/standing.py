@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection
 
-from etcdpy.server.agreement import ACCOUNTS, DECIDE, KEYS, LEASES, MANUAL
+from etcdpy.server.agreement import DECIDE, KEYS, MANUAL, SUBJECTS
 from etcdpy.server.agreement.votes import Evidence, count_votes, is_disputed, is_undecided, worst_damage
 from etcdpy.server.base.comparison_messages import DataReport, Found
 lazy from etcdpy.server.agreement.disagreement import Difference, Disagreement
@@ -63,10 +63,8 @@ class Standing:
         """Return whether this member or that peer knows of a difference between the two."""
         return member_id in self._stored.differences or self._is_accused_by(member_id)
 
-    def is_new(self, member_id: int, difference: Difference) -> bool:
-        """Return whether a difference adds to what is known about a peer. Differing keys hide all others."""
-        known = self._stored.differences.get(member_id)
-        return known is None or (known.has_equal_keys and known.subject != difference.subject)
+    def difference(self, member_id: int) -> Difference | None:
+        return self._stored.differences.get(member_id)
 
     def needs_vote_of(self, member_id: int) -> bool:
         """Return whether it is unknown if a peer has had this member's data since the differences."""
@@ -117,10 +115,12 @@ class Standing:
         """Record that a peer's data differs."""
         self._agreed.pop(member_id, None)
         self._differed_at[member_id] = max(difference.applied, self._differed_at.get(member_id, 0))
-        is_new = self.is_new(member_id, difference)
         known = self._stored.differences.setdefault(member_id, difference)
         known.is_in_checksums &= difference.is_in_checksums
-        if is_new:
+        if known is difference or known.gives_way_to(difference):
+            # A voter that compares only keys may have confirmed both sides.
+            report = self._reports.get(member_id)
+            known.is_confirmed &= report is None or max(report.agreed.values(), default=0) < known.applied
             known.applied = difference.applied
             known.revision = difference.revision
             known.subject = difference.subject
@@ -198,15 +198,12 @@ class Standing:
             stored.majority, confirmed = count_votes(self.evidence())
             for member_id, difference in stored.differences.items():
                 difference.is_confirmed = member_id in confirmed
-            evidence = self.evidence()
-            damage.is_disputed = is_disputed(evidence)
-            subjects = (KEYS, ACCOUNTS, LEASES)  # gravest first
-            ties = (name for name in subjects if is_undecided(evidence, name, was_undecided=name == self.tie))
-            tie = next(ties, "")
         else:
             stored.clear()
-            damage.is_disputed = False
-            tie = ""
+        evidence = self.evidence()
+        damage.is_disputed = is_disputed(evidence)
+        ties = (name for name in SUBJECTS if is_undecided(evidence, name, was_undecided=name == self.tie))
+        tie = next(ties, "")
         stored.save()
         if stored.majority and not damage.is_outvoted:
             self._log_majority()

@@ -22,8 +22,7 @@ class Mark(NamedTuple):
 
     Attributes:
         digest: that of the records. It begins at 0 in each epoch, so only its increases can be compared.
-        accounts: the digest of all users and roles, or None from a release that compares only keys.
-        leases: the same for the leases.
+        accounts: the digest of all users and roles. None from release 0.11.0, which has another digest.
     """
 
     applied: int
@@ -96,6 +95,7 @@ class Answer:
 
     Attributes:
         has_sums: whether it is worth asking this member for the digests of a span.
+        is_asker_wrong: a majority contradicts the asker's accounts or leases.
     """
 
     report: DataReport | None = None
@@ -103,15 +103,15 @@ class Answer:
     mark: Mark | None = None
     sums: Sums | None = None
     has_sums: bool = False
+    is_asker_wrong: bool = False
 
     def encode(self) -> bytes:
         assert self.report is not None, "an answer without a report"
         fields = {"report": _fields(self.report), "epoch": self.epoch, "sums": self.sums}
-        # The previous release rejects a longer "mark", but ignores a field that it does not know.
-        marks = {
-            "mark": self.mark and self.mark[:3],
-            "accounts_and_leases": self.mark[3:] if self.mark else (),
-        }
+        digests = self.mark[3:] if self.mark else ()
+        marks = {"mark": self.mark and self.mark[:3], "rights_and_leases": digests}
+        if self.is_asker_wrong:  # 0.11.0 reads only this field, and so stays outvoted
+            marks["accounts_and_leases"] = digests
         return json.dumps({**fields, **marks, "has_sums": self.has_sums}).encode()
 
     @classmethod
@@ -121,8 +121,11 @@ class Answer:
             return cls() if status == 404 else None
         try:
             fields = json.loads(body)
-            numbers = fields["mark"] and [*fields["mark"], *fields.get("accounts_and_leases", ())]
+            digests = fields.get("rights_and_leases") or fields.get("accounts_and_leases", ())
+            numbers = fields["mark"] and [*fields["mark"], *digests]
             mark = Mark(*map(_number, numbers)) if numbers else None
+            if mark is not None and "rights_and_leases" not in fields:
+                mark = mark._replace(accounts=None)
             sums = fields["sums"] and Sums(*fields["sums"])
             report = _report(fields["report"])
             epoch = _number(fields["epoch"])

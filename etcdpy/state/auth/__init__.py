@@ -6,6 +6,7 @@ of each request and call these checks. Read `store` first.
     store             users and roles, changes to them, and the permission checks
     errors            one exception for each refusal
     ranges            whether a user's permissions cover a key range
+    rights            what a role allows, and the digests that members compare
     tokens            simple tokens, and the parsing of `--auth-token`
     jwt_tokens        signed tokens and their keys
     passwords         bcrypt hashes and their cost

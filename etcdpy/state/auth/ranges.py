@@ -51,6 +51,10 @@ class KeyRanges:
                 self._starts.append(start)
                 self._ends.append(end)
 
+    def intervals(self) -> tuple[tuple[bytes, RangeEnd], ...]:
+        """Return the start and the end of each merged interval, without those of included unions."""
+        return tuple(zip(self._starts, self._ends, strict=True))
+
     def covers(self, key: bytes, range_end: bytes) -> bool:
         """Return whether the union contains every key of the range.
 

@@ -8,10 +8,9 @@ The state is stored in three backend buckets in etcd's format: `auth` (enabled, 
 `authRoles`. It is also kept in memory, because every authenticated request needs it.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
-from zlib import crc32
 
 from google.protobuf.message import DecodeError
 
@@ -42,6 +41,7 @@ from etcdpy.state.auth.errors import (
 )
 from etcdpy.state.auth.permission_order import sort_permissions
 from etcdpy.state.auth.ranges import TO_THE_END, KeyRanges, is_valid_range
+from etcdpy.state.auth.rights import ranges_of, role_digest, user_digest
 from etcdpy.state.auth.tokens import NO_USER, AuthInfo, Session, Tokens
 from etcdpy.storage.backend import Bucket
 lazy from etcdpy.state.cluster.membership import BucketWriter
@@ -55,8 +55,6 @@ ENABLED_KEY = b"authEnabled"
 REVISION_KEY = b"authRevision"
 FIRST_REVISION: Final = 1
 _BEARER: Final = "Bearer "
-_READING = (Permission.READ, Permission.READWRITE)
-_WRITING = (Permission.WRITE, Permission.READWRITE)
 # For a role with at least this many permissions, the key ranges are merged once and shared by its users.
 SHARED_PERMISSIONS_MIN: Final = 32
 _ROOT_PERMISSION = Permission(permType=Permission.READWRITE, range_end=TO_THE_END)
@@ -88,7 +86,7 @@ class AuthStore:
         is_enabled: whether auth is enabled. While it is disabled, requests read no other auth state.
         revision: the auth revision. It starts at 1 and counts changes to users, roles and permissions.
         size_bytes: the total size of the stored users and roles.
-        digest: a checksum of the users, their roles, the permissions and `is_enabled`, which members compare.
+        digest: a checksum of the users, their roles, the roles' rights and `is_enabled`, for comparisons.
             It omits password hashes, options and the revision, which can differ in data from etcd.
         tokens: the token provider. It is preserved when a snapshot replaces the store.
         visited: the number of users, roles and permissions visited, as a cost measure. The applier resets it.
@@ -118,8 +116,8 @@ class AuthStore:
         self._row_bytes = {(Bucket.AUTH_USERS, user.name): user.ByteSize() for user in users}
         self._row_bytes |= {(Bucket.AUTH_ROLES, role.name): role.ByteSize() for role in roles}
         self.size_bytes = sum(self._row_bytes.values())
-        self._row_digests = {(Bucket.AUTH_USERS, user.name): _user_digest(user) for user in users}
-        self._row_digests |= {(Bucket.AUTH_ROLES, role.name): _role_digest(role) for role in roles}
+        self._row_digests = {(Bucket.AUTH_USERS, user.name): user_digest(user) for user in users}
+        self._row_digests |= {(Bucket.AUTH_ROLES, role.name): role_digest(role) for role in roles}
         self.digest = sum(self._row_digests.values()) + self.is_enabled
         self._admins = {name for name, user in self._users.items() if _ROOT in user.roles}
         # Caches of (readable, writable) key ranges: per user, and per large role.
@@ -347,7 +345,7 @@ class AuthStore:
                 continue
             if name not in self._shared:
                 self.visited += len(role.keyPermission)
-                reads, writes = _ranges_of(role)
+                reads, writes = ranges_of(role)
                 if len(role.keyPermission) < SHARED_PERMISSIONS_MIN:
                     readable += reads
                     writable += writes
@@ -480,8 +478,7 @@ class AuthStore:
             raise RoleEmpty
         if request.name in self._roles:
             raise RoleAlreadyExist
-        role = Role(name=encode_name(request.name))
-        self._save_role(role, _role_digest(role))
+        self._save_role(Role(name=encode_name(request.name)))
         self._increment_revision()
         return pb.AuthRoleAddResponse()
 
@@ -528,16 +525,13 @@ class AuthStore:
         if not is_valid_range(given.key, given.range_end):
             raise InvalidAuthMgmt
         role = self._role(request.name)
-        same_key = [permission for permission in role.keyPermission if permission.key == given.key]
-        before = _permissions_digest(role.name, same_key)
-        first = same_key[0] if same_key else None
+        first = next((permission for permission in role.keyPermission if permission.key == given.key), None)
         if first is not None and first.range_end == given.range_end:
             first.permType = given.permType
         else:
             first = None
-            same_key.append(given)
             role = Role(name=role.name, keyPermission=sort_permissions([*role.keyPermission, given]))
-        self._save_role(role, _permissions_digest(role.name, same_key) - before)
+        self._save_role(role)
         self._increment_revision()
         if first is not None:  # the replaced permission may have allowed more
             self._report_withdrawal()
@@ -549,13 +543,10 @@ class AuthStore:
         """Revoke a role's permissions for exactly this key range."""
         role = self._role(request.role)
         revoked = (request.key, request.range_end)
-        kept: list[Permission] = []
-        removed: list[Permission] = []
-        for permission in role.keyPermission:
-            (removed if (permission.key, permission.range_end) == revoked else kept).append(permission)
-        if not removed:
+        kept = [granted for granted in role.keyPermission if (granted.key, granted.range_end) != revoked]
+        if len(kept) == len(role.keyPermission):
             raise PermissionNotGranted
-        self._save_role(Role(name=role.name, keyPermission=kept), -_permissions_digest(role.name, removed))
+        self._save_role(Role(name=role.name, keyPermission=kept))
         self._increment_revision()
         self._report_withdrawal()
         return pb.AuthRoleRevokePermissionResponse()
@@ -587,13 +578,13 @@ class AuthStore:
             self._admins.add(name)
         else:
             self._admins.discard(name)
-        self._put_row(Bucket.AUTH_USERS, user.name, row, _user_digest(user))
+        self._put_row(Bucket.AUTH_USERS, user.name, row, user_digest(user))
 
-    def _save_role(self, role: Role, digest_change: int) -> None:
+    def _save_role(self, role: Role) -> None:
         self._roles[decode_name(role.name)] = role
         self._forget_ranges(role.name)
-        digest = self._row_digests.get((Bucket.AUTH_ROLES, role.name), 0) + digest_change
-        self._put_row(Bucket.AUTH_ROLES, role.name, role.SerializeToString(deterministic=True), digest)
+        row = role.SerializeToString(deterministic=True)
+        self._put_row(Bucket.AUTH_ROLES, role.name, row, role_digest(role))
 
     def _put_row(self, bucket: Bucket, name: bytes, row: bytes, digest: int) -> None:
         self.size_bytes += len(row) - self._row_bytes.get((bucket, name), 0)
@@ -619,32 +610,3 @@ class AuthStore:
     def _increment_revision(self) -> None:
         self.revision += 1
         self._backend.put(Bucket.AUTH, REVISION_KEY, self.revision.to_bytes(8, "big"))
-
-
-def _user_digest(user: User) -> int:
-    return crc32(b"user %r %r" % (user.name, sorted(set(user.roles))))
-
-
-def _role_digest(role: Role) -> int:
-    return crc32(b"role " + role.name) + _permissions_digest(role.name, role.keyPermission)
-
-
-def _permissions_digest(role: bytes, permissions: Iterable[Permission]) -> int:
-    """Return what some permissions add to the digest of their role.
-
-    Releases of etcd differ in how they order permissions, and thus in which ones they keep twice. Early ones
-    also store invalid ranges, which the other members of their cluster reject.
-    """
-    distinct = {(role, granted.key, granted.range_end, granted.permType) for granted in permissions}
-    return sum(crc32(b"%r %r %r %d" % fields) for fields in distinct if is_valid_range(fields[1], fields[2]))
-
-
-def _ranges_of(role: Role) -> tuple[list[tuple[bytes, bytes]], list[tuple[bytes, bytes]]]:
-    """Return the ranges that a role may read, and those that it may write."""
-    permissions = [
-        (permission.permType, (permission.key, permission.range_end)) for permission in role.keyPermission
-    ]
-    return (
-        [keys for kind, keys in permissions if kind in _READING],
-        [keys for kind, keys in permissions if kind in _WRITING],
-    )

@@ -80,14 +80,14 @@ def test_remedies_stand_without_the_manual_and_the_report_says_where_it_is():
     assert "source archive" in report_json(found)["manual"]
 
 
-def visit(revisions=(), *, enabled=True, roles=("app",), key=b"a"):
+def visit(revisions=(), *, enabled=True, roles=("app",), key=b"a", range_end=b""):
     """Return a member with one user and one role. Its auth revision is 5 after `revisions`."""
     revisions = itertools.chain(revisions, itertools.repeat(5))
     answers = {
         pb.AuthUserListResponse: {"users": ["ann"]},
         pb.AuthUserGetResponse: {"roles": roles},
         pb.AuthRoleListResponse: {"roles": ["app"]},
-        pb.AuthRoleGetResponse: {"perm": [{"key": key}]},
+        pb.AuthRoleGetResponse: {"perm": [{"key": key, "range_end": range_end}]},
     }
 
     def call(rpc, *_):
@@ -103,6 +103,7 @@ def visit(revisions=(), *, enabled=True, roles=("app",), key=b"a"):
     [
         ({}, []),
         ({"revisions": [4]}, []),
+        ({"range_end": b"a\0"}, []),
         ({"revisions": range(99)}, [f"m3 were not compared: {CHANGED}."]),
         ({"revisions": [4, 4]}, ["m1, m2 against m3, in the auth revision."]),
         ({"enabled": False}, ["m3, in whether authentication is enabled."]),

@@ -1,6 +1,7 @@
 """Members compare their data, and a wrong one is neither served nor copied. The clock is simulated."""
 
 import json
+from functools import partial
 from unittest.mock import patch
 
 import pytest
@@ -13,7 +14,7 @@ from etcdpy.raft.messages import ConfChange, ConfChangeType
 from etcdpy.server.agreement import comparison
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.agreement.sum_scans import SumScans
-from etcdpy.server.base.comparison_messages import Answer
+from etcdpy.server.base.comparison_messages import Answer, Question
 from etcdpy.server.base.errors import Outvoted, Undecided
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER, UNDECIDED, UNEXPLAINED
@@ -620,7 +621,6 @@ def lose(scene, process, kind, request):
     scene.propose(scene.right, kind, request)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(("kind", "change"), LOST_CHANGES, ids=[kind for kind, _ in LOST_CHANGES])
 def test_a_member_that_has_lost_a_change_of_accounts_or_leases_is_outvoted(kind, change):
     scene = scene_with_accounts()
@@ -790,3 +790,102 @@ def test_a_tie_that_the_previous_release_has_stored_may_hide_differing_keys(do_k
     scene.run_for(10)
     expected = ("keys", Undecided) if do_keys_differ else ("leases", None)
     assert [(tie(process), refusal(process)) for process in scene.processes] == [expected] * 2
+
+
+def test_a_member_of_etcd_that_has_confirmed_both_sides_decides_nothing_about_later_keys():
+    scene = scene_with_accounts()
+    third, scene.right = scene.right, scene.first_leader
+    sides = scene.others(third)
+    with act_as_etcd(third), without_own_comparisons(third):
+        scene.run_for(2)
+        lose(scene, scene.wrong, *DELETE_DORA)
+        scene.run_until(
+            lambda: all(damage(side).opponents and not damage(side).is_disputed for side in sides)
+        )
+    scene.stop(third)
+    scene.go_wrong(scene.wrong, "skipped key")
+    await_tie_about_keys(scene)
+
+
+def test_a_confirmed_member_keeps_serving_when_the_keys_of_the_outvoted_one_begin_to_differ():
+    scene = scene_with_accounts()
+    third, scene.right = scene.right, scene.first_leader
+    lose(scene, scene.wrong, *LONG_LEASE)
+    scene.run_until(lambda: refusal(scene.wrong) is Outvoted and damage(scene.right).opponents)
+    scene.run_until(lambda: not damage(scene.right).is_disputed)
+    scene.stop(third)
+    scene.propose(scene.right, "put", pb.PutRequest(key=b"lock", lease=LONG_LEASE[1].ID))
+    scene.run_for(5)
+    assert (refusal(scene.right), refusal(scene.wrong)) == (None, Outvoted)
+
+
+def test_members_agree_after_a_lease_with_keys_has_ended():
+    scene = Scene()
+    scene.propose(scene.right, *SHORT_LEASE)
+    scene.propose(scene.right, "put", pb.PutRequest(key=b"lock", lease=1))
+    scene.propose(scene.right, "lease_revoke", pb.LeaseRevokeRequest(ID=1))
+    scene.run_for(1)
+    for process in scene.processes:
+        trail = process.runtime.background.comparison.trail
+        assert trail.mark(trail.applied).leases == 0, "a member that restarts would have no lease"
+    scene.restart(scene.wrong)
+    scene.run_for(3)
+    assert not any(damage(process).opponents for process in scene.processes)
+
+
+def test_members_agree_if_they_store_equal_rights_in_different_permissions():
+    scene = scene_with_accounts()
+    wider = pb.AuthRoleGrantPermissionRequest(name="reader", perm=Permission(key=b"a", range_end=b"c"))
+    covered = pb.AuthRoleGrantPermissionRequest(name="reader", perm=Permission(key=b"b"))
+    scene.propose(scene.right, "auth_role_grant_permission", wider)
+    lose(scene, scene.wrong, "auth_role_grant_permission", covered)
+    scene.run_for(3)
+    assert not any(damage(process).opponents for process in scene.processes)
+
+
+# Beside the previous release.
+
+
+def answer_as_previous_release(process):
+    """Make a member send a digest of its accounts that no current member has."""
+    compare = process.peer_api.compare
+
+    def rewrite(done, status, body):
+        fields = json.loads(body)
+        digests = fields.pop("rights_and_leases")
+        done(status, json.dumps(fields | {"accounts_and_leases": digests and [7, digests[1]]}).encode())
+
+    return patch.object(
+        process.peer_api, "compare", lambda asked, done: compare(asked, partial(rewrite, done))
+    )
+
+
+def test_beside_the_previous_release_leases_are_compared_but_not_accounts():
+    scene = scene_with_accounts()
+    with answer_as_previous_release(scene.first_leader), answer_as_previous_release(scene.right):
+        wrong = scene.restart(scene.wrong)
+        scene.run_for(3)
+        assert not any(damage(process).opponents for process in scene.processes)
+        lose(scene, wrong, *LONG_LEASE)
+        scene.run_until(lambda: refusal(wrong) is Outvoted)
+
+
+def test_a_member_with_wrong_accounts_stays_outvoted_during_an_upgrade():
+    def read_by_previous_release(process, asker):
+        answers = []
+        report = asker.runtime.background.comparison.standing.own_report()
+        process.peer_api.compare(Question(report), lambda _, body: answers.append(json.loads(body)))
+        return answers[0].get("accounts_and_leases")
+
+    scene = scene_with_accounts()
+    leader, wrong, right = scene.roles
+    lose(scene, wrong, *DELETE_DORA)
+    scene.run_until(lambda: refusal(wrong) is Outvoted and damage(right).opponents)
+    scene.run_until(lambda: not damage(right).is_disputed)
+    assert read_by_previous_release(right, wrong)
+    assert not read_by_previous_release(right, leader)
+    assert not read_by_previous_release(wrong, right)
+    with answer_as_previous_release(leader), answer_as_previous_release(right):
+        wrong = restart_with_file_of_previous_release(scene, wrong)
+        scene.run_for(5)
+        assert refusal(wrong) is Outvoted

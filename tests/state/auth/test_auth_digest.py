@@ -8,6 +8,7 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission, Role, User
 from etcdpy.state.auth.errors import PermissionNotGranted
+from etcdpy.state.auth.rights import role_digest
 from etcdpy.state.auth.store import REVISION_KEY
 from etcdpy.storage.backend import Bucket
 from tests.state.auth.stores import add_user, enable, grant, open_store
@@ -66,3 +67,42 @@ def test_the_digest_follows_permissions_that_are_replaced_or_kept_twice(backend)
             with suppress(PermissionNotGranted):
                 store.role_revoke_permission(request)
         assert store.digest == open_store(backend).digest
+
+
+def test_a_widened_grant_has_one_digest_whether_it_has_replaced_the_old_one_or_not():
+    """Among seven permissions, etcd 3.5.1 can swap a key and the prefix of that name."""
+    key = Permission(key=b"app")
+    reading = Permission(key=b"app", range_end=b"apq")
+    widened = Permission(key=b"app", range_end=b"apq", permType=Permission.READWRITE)
+    before, replaced, added = (
+        role_digest(Role(name=b"app", keyPermission=permissions))
+        for permissions in ([key, reading], [widened, key], [key, reading, widened])
+    )
+    assert before != replaced == added
+
+
+def test_no_permission_changes_the_digest_of_root():
+    assert role_digest(Role(name=b"root")) == role_digest(Role(name=b"root", keyPermission=[{"key": b"a"}]))
+
+
+def test_two_roles_have_one_digest_exactly_if_they_allow_the_same():
+    keys = [b"a", b"a\0", b"b", b"b\0", b"c"]
+    rng = Random(1)
+    digests = {}
+    for _ in range(1000):
+        rows = [
+            (key, rng.choice([b"", b"\0", *keys[keys.index(key) + 1 :]]), rng.randrange(4))
+            for key in rng.choices(keys[::2], k=rng.randrange(4))
+        ]
+        allowed = frozenset(
+            (probe, access)
+            for key, end, kind in rows
+            for probe in [*keys, b"d"]
+            for access in (Permission.READ, Permission.WRITE)
+            if kind in (access, Permission.READWRITE)
+            and (key <= probe and (end == b"\0" or probe < end) if end else key == probe)
+        )
+        permissions = [Permission(key=key, range_end=end, permType=kind) for key, end, kind in rows]
+        digest = role_digest(Role(name=b"app", keyPermission=permissions))
+        assert digests.setdefault(allowed, digest) == digest
+    assert len(set(digests.values())) == len(digests) > 100
