@@ -18,6 +18,7 @@ from etcdpy.server.base.comparison_messages import Answer, Question
 from etcdpy.server.base.errors import Outvoted, Undecided
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER, UNDECIDED, UNEXPLAINED
+from etcdpy.server.repair.scrubber import Scrubber
 from etcdpy.server.report import metrics
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.records import REVISION_BYTES
@@ -707,6 +708,7 @@ def test_leases_expire_although_the_leader_lacks_one_and_revoking_that_ends_the_
     scene.propose(scene.right, "put", pb.PutRequest(key=b"lock", lease=1))
     scene.run_without_outage(lambda: not scene.right.member.state.store.get(b"lock"), *scene.processes)
     assert all(map(tie, scene.processes))
+    assert scene.wrong.member.is_leader, "no member is known to be healthier"
     scene.propose(scene.right, "lease_revoke", pb.LeaseRevokeRequest(ID=LONG_LEASE[1].ID))
     scene.run_without_outage(lambda: not any(map(tie, scene.processes)), *scene.processes)
 
@@ -841,6 +843,46 @@ def test_members_agree_if_they_store_equal_rights_in_different_permissions():
     lose(scene, scene.wrong, "auth_role_grant_permission", covered)
     scene.run_for(3)
     assert not any(damage(process).opponents for process in scene.processes)
+
+
+@pytest.mark.parametrize("is_tied", [False, True])
+def test_records_that_a_compaction_of_etcd_has_left_behind_are_no_difference(is_tied):
+    scene = tied_scene(LONG_LEASE) if is_tied else Scene()
+    scene.write(KEY)
+    scene.propose(scene.right, "delete_range", pb.DeleteRangeRequest(key=KEY))
+    scene.write(b"later")
+    scene.run_for(1)
+    database = scene.wrong.machine.database
+    before = {bucket: dict(database.buckets[bucket]) for bucket in (Bucket.KEY, Bucket.SUMS)}
+    revision = scene.right.member.state.store.revision
+    scene.propose(scene.right, "compaction", pb.CompactionRequest(revision=revision))
+    scene.run_for(2)
+    database.is_faulty = True
+    removed = before[Bucket.KEY].keys() - database.buckets[Bucket.KEY].keys()
+    assert len(removed) > 2
+    scene.stop(scene.wrong)
+    for bucket, rows in before.items():
+        database.buckets[bucket].update({record: rows[record] for record in removed})
+    with patch.object(Scrubber, "hurry"):  # an import would have indexed the records
+        scene.start(scene.wrong)
+        serve_for(scene, 5)
+    assert {(bool(damage(process).opponents), tie(process)) for process in scene.processes} == {
+        (True, "leases") if is_tied else (False, "")
+    }
+
+
+def test_a_member_that_catches_up_on_accounts_and_leases_is_not_taken_for_a_wrong_one():
+    scene = scene_with_accounts()
+    leader, behind, _ = scene.roles
+    scene.is_held = lambda message: message.to == behind.machine.id and message.entries
+    with patch.object(Logger, "error") as error:
+        for change in (DELETE_DORA, LONG_LEASE, ("put", pb.PutRequest(key=KEY))):
+            scene.propose(leader, *change)
+            scene.run_for(2)
+        scene.is_held = lambda message: False
+        scene.await_agreement()
+        scene.run_for(2)
+    error.assert_not_called()
 
 
 # Beside the previous release.
