@@ -9,7 +9,7 @@ from etcdpy.proto.auth_pb2 import User
 from etcdpy.storage.backend import Backend, Bucket
 from tests.damage.supervised import SupervisedCluster
 from tests.support.client import Client
-from tests.support.scrape import fetch
+from tests.support.scrape import fetch, scrape
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -24,7 +24,7 @@ def refusal(member: ClusterMember) -> str:
         return getattr(client.outcome(pb.RangeRequest(key=b"key", serializable=True)), "text", "")
 
 
-def test_two_members_with_different_users_refuse_until_the_third_decides(tmp_path: Path) -> None:
+def test_two_members_with_different_users_serve_until_the_third_decides(tmp_path: Path) -> None:
     with SupervisedCluster(tmp_path, 3) as cluster:
         wrong, right, third = cluster.members
         cluster.fill()
@@ -35,9 +35,10 @@ def test_two_members_with_different_users_refuse_until_the_third_decides(tmp_pat
         backend.put(Bucket.AUTH_USERS, b"deleted", User(name=b"deleted").SerializeToString())
         backend.close()
         cluster.launch(wrong)
-        cluster.wait(lambda: all("no majority decides" in refusal(member) for member in (wrong, right)))
-        assert [fetch(right.endpoint, path).status for path in ("/readyz", "/livez")] == [503, 200]
-        assert "users and roles" in right.log_path.read_text()
+        cluster.wait(lambda: all("still serving" in member.log_path.read_text() for member in (wrong, right)))
+        assert (refusal(wrong), refusal(right)) == ("", "")
+        cluster.wait(lambda: fetch(right.endpoint, "/readyz").status == 200)
+        assert scrape(right.endpoint).value("etcdpy_db_tie", subject="users and roles") == 1
 
         cluster.launch(third)
         cluster.wait(lambda: "differs from the majority" in refusal(wrong))
