@@ -46,7 +46,7 @@ def measure(server: Server, teams: int, has_passwords: bool) -> dict[str, object
         return run(server, target, f"--user=root:{PASSWORD}", "auth", *arguments)["seconds"]
 
     write_access(source, teams, "/old/", has_passwords)
-    result: dict[str, object] = {"create_s": auth(output, "apply", str(source), "--yes")}
+    result: dict[str, object] = {"create_s": auth(output, "apply", str(source), "-y", "--allow-no-password")}
     auth(output, "enable")
     result["dump_s"] = auth(dumped, "dump")
     result["check_s"] = auth(output, "apply", str(dumped), "--check", "--prune")

@@ -308,6 +308,8 @@ APPLY: Final = (
 AUTH_APPLY: Final = (
     Flag("prune", False, "Delete the users and roles that the file lacks"),
     Flag("check", False, "Change nothing, and exit with 6 if the accounts differ from the file"),
+    Flag("skip-passwords", False, "Leave the passwords of existing users unchecked and unchanged"),
+    Flag("allow-no-password", False, "Create users without a password if the file names none"),
     ANY_PREFIX,
     *_PREVIEW,
 )

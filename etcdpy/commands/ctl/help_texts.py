@@ -248,9 +248,10 @@ AUTH_APPLY: Final = """Makes the users and roles of a file match it. The file - 
 
 A permission allows read, write or readwrite. It has a prefix, a key, or from with an optional to.
 Such a range includes its start, but not its end. A binary key is written as {base64: /w==}.
-A user's password is in password_file, relative to the file, or in the variable password_env. Without
-them, a new user can log in only with a certificate, and an existing one keeps its password. A password that
-differs is changed. The command finds that out with a login.
+A user's password is in password_file, relative to the file, or in the variable password_env. It is an error
+if that is missing or empty. A password that differs is changed; the command finds that out with a login.
+Without these fields, an existing user keeps its password, and a new one needs no_password: true and a
+certificate.
 
 The command lists the changes and asks for confirmation. Nothing is changed if the file is invalid, or would
 lock out root or the caller. If the command is interrupted, run it again."""

@@ -7,6 +7,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from itertools import product
 
 import pytest
 
@@ -88,7 +89,6 @@ def test_a_permission_above_the_request_limit_changes_nothing(scene):
     assert json.loads(scene.deploy(roles(3900), ALICE, "-y", "-wjson"))["status"] == "done"
 
 
-@pytest.mark.release
 def test_a_team_gets_its_prefix(scene, monkeypatch):
     scene.enable({}, {})
     scene.file.with_name("alice.password").write_bytes(b"\xef\xbb\xbfsecret\r\n")
@@ -108,7 +108,7 @@ def test_a_team_gets_its_prefix(scene, monkeypatch):
             alice.get("/other")
     status = scene.auth("status")
     scene.file.with_name("alice.password").unlink()
-    assert "nothing to do" in scene.deploy(TEAM, users)
+    assert "nothing to do" in scene.deploy(TEAM, users, "--skip-passwords")
     text = scene.auth("dump")
     scene.file.write_text(text)
     with scene.file.open() as piped:
@@ -182,6 +182,43 @@ def test_rotated_passwords_are_changes(scene, monkeypatch):
     for flag in ("--check", "-y"):
         scene.deploy({}, {"alice": {"roles": ["team"], "no_password": True}}, flag, code=1)
         assert "alice has a password" in scene.errors
+
+
+def test_a_missing_password_changes_nothing(scene, monkeypatch):
+    scene.enable()
+    before = scene.auth("status")
+    monkeypatch.setenv("EMPTY", "")
+    monkeypatch.setenv("BLANK", " ")
+    scene.file.with_name("empty").write_text("\n")
+    sources = [
+        *({"password_env": name} for name in ("UNSET", "EMPTY", "BLANK")),
+        *({"password_file": name} for name in ("mistyped", "empty")),
+    ]
+    for source, user, flag in product(sources, ("alice", "new"), ("-y", "--check")):
+        scene.deploy({"added": []}, {user: {"roles": [], **source}}, flag, code=3)
+        assert f"the user {user}: " in scene.errors
+        assert ("--skip-passwords" in scene.errors) == (user == "alice")
+    users = {"alice": {"roles": ["team"], "password_env": "UNSET"}}
+    scene.deploy(TEAM, users, "--dry-run", code=3)
+    scene.deploy(TEAM, users, "--check", "--skip-passwords")
+    with_new = users | {"new": users["alice"]}
+    scene.deploy(TEAM, with_new, "--check", "--skip-passwords", code=6)
+    scene.deploy(TEAM, with_new, "-y", "--skip-passwords", code=3)
+    assert scene.auth("status") == before
+    monkeypatch.setenv("UNSET", "rotated")
+    assert "Applied: 2 of 2" in scene.deploy(TEAM, with_new, "-y", "--skip-passwords")
+    with scene.connect("alice") as alice:
+        alice.put("/team/a", "1")
+
+
+def test_a_user_without_a_password_has_to_be_asked_for(scene):
+    users = {"bob": {"roles": []}}
+    for flag in ("--dry-run", "-y"):
+        report = json.loads(scene.deploy({}, users, flag, "-wjson", code=1))
+        assert (report["status"], report["problems"][0]["kind"]) == ("refused", "password")
+    assert scene.accounts["users"] == {}
+    scene.deploy({}, users, "-y", "--allow-no-password")
+    assert "nothing to do" in scene.deploy({}, users)
 
 
 def test_a_new_root_needs_a_password(scene):

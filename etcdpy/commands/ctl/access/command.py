@@ -117,16 +117,13 @@ class _Run:
         current = self._reading.accounts
         self._target = file.target(current)
         self._changes = find_changes(current, self._target)
-        named = [user for user in sorted(file.password_sources) if user in current.users]
-        self._passwords = file.read_passwords(filter(file.has_password_here, named))
-        without = {user: None for user in named if file.password_sources[user][0] == "no_password"}
+        named = [] if client.options.is_set("skip-passwords") else sorted(file.password_sources)
+        existing = [user for user in named if user in current.users]
+        self._passwords = file.read_passwords(existing, "; --skip-passwords keeps the old passwords")
+        self._new_users = sorted(self._target.users.keys() - current.users.keys())
+        without = {user: None for user in existing if file.password_sources[user][0] == "no_password"}
         self._password_changes = [Change("change", user) for user in self._find_other_passwords(without)]
         self.report = AccessReport(client, [*self._password_changes, *self._changes])
-        if unread := [user for user in named if user not in self._passwords and user not in without]:
-            self.report.notes.append(
-                "These users keep their passwords, because the file or variable is missing: "
-                f"{', '.join(map(name_label, unread))}."
-            )
         if self._passwords and not self._reading.status.enabled:
             self.report.notes.append("Passwords cannot be compared until `auth enable`, so a run sets them.")
 
@@ -138,6 +135,9 @@ class _Run:
 
     def check(self) -> None:
         """Print the differences, and exit with EXIT_DIFFERENT if there are any."""
+        if not self._client.options.is_set("skip-passwords"):
+            with before_writing():
+                self._file.read_passwords(sorted(self._file.password_sources.keys() & self._new_users))
         self.report.show_preview()
         self.report.show_result("different" if self.report.changes else "same")
         if self.report.changes:
@@ -150,9 +150,10 @@ class _Run:
         callers = find_callers(self._client.settings, self._reading)
         if problems := [*find_problems(current, self._target, callers), *self._find_wide_prefixes()]:
             self._refuse(problems)
-        new_users = sorted(self._target.users.keys() - current.users.keys())
-        passwords = self._file.read_passwords(new_users)
-        report.notes += self._notes(len(new_users) - len(passwords))
+        passwords = self._file.read_passwords(self._new_users)
+        self._check_new_users()
+        if not self._reading.status.enabled:
+            report.notes.append("Authentication is off, so everyone may do everything until `auth enable`.")
         try:
             # Passwords come first, so that a leaked one never gets the new rights.
             report.changes = [*self._password_changes, *order_changes(current, self._target, self._changes)]
@@ -240,9 +241,13 @@ class _Run:
         self.report.show_result("refused")
         raise CommandError("; ".join(problem.text for problem in problems))
 
-    def _notes(self, without_password: int) -> Iterator[str]:
-        if without_password:
-            users = count_text(without_password, "new user")
-            yield f"{users} will have no password, and cannot get one later. Such a user needs a certificate."
-        if not self._reading.status.enabled:
-            yield "Authentication is off, so everyone may do everything until `auth enable`."
+    def _check_new_users(self) -> None:
+        """Refuse to create a user without a password, unless the file or a flag asks for that."""
+        unstated = [user for user in self._new_users if user not in self._file.password_sources]
+        if unstated and not self._client.options.is_set("allow-no-password"):
+            text = (
+                f"{count_text(len(unstated), 'new user')}, such as {name_label(unstated[0])}, would have no "
+                "password, and could not get one later; write password_file, password_env or "
+                "no_password: true, or pass --allow-no-password"
+            )
+            self._refuse([Problem("password", text)])

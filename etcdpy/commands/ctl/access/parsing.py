@@ -22,7 +22,6 @@ from etcdpy.commands.ctl.files.tokens import (
     quote_name,
     token_bytes,
 )
-from etcdpy.foundation.paths import is_present
 from etcdpy.foundation.text_input import FileError, decode_source, read_password_file
 from etcdpy.state.auth import ROOT
 from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
@@ -69,16 +68,8 @@ class AccessFile:
             return Accounts(current.roles | file.roles, current.users | file.users)
         return Accounts({ROOT: {}} | file.roles if ROOT in current.roles else file.roles, file.users)
 
-    def has_password_here(self, user: str) -> bool:
-        """Return whether the file or variable of a user's password exists on this machine."""
-        field, value = self.password_sources[user]
-        if field != "password_file":
-            return field == "password_env" and bool(os.environ.get(value.text))
-        with file_errors(self._path):
-            return is_present(_password_path(value.text, os.path.dirname(self._path)))
-
-    def read_passwords(self, users: Iterable[str]) -> dict[str, str]:
-        """Return the passwords of those users that have one."""
+    def read_passwords(self, users: Iterable[str], advice: str = "") -> dict[str, str]:
+        """Return the passwords of those users that have one. `advice` follows the error of a bad one."""
         passwords = {}
         with file_errors(self._path):
             for user in users:
@@ -94,7 +85,7 @@ class AccessFile:
                     try:
                         passwords[user] = _read_password(field, value.text, os.path.dirname(self._path))
                     except ValueError as error:
-                        raise FileError(value.line, f"the user {name_label(user)}: {error}") from None
+                        raise FileError(value.line, f"the user {name_label(user)}: {error}{advice}") from None
         return passwords
 
     def _parse(self) -> None:
@@ -195,19 +186,15 @@ def _is_password_source(field: str, text: str) -> bool:
     return text.lower() == "true" if field == "no_password" else bool(text) and "\0" not in text
 
 
-def _password_path(text: str, folder: str) -> str:
-    return os.path.join(folder, os.path.expanduser(text))
-
-
 def _read_password(field: str, text: str, folder: str) -> str:
     password: str | None
     if field == "password_file":
-        password = read_password_file(_password_path(text, folder))
+        password = read_password_file(os.path.join(folder, os.path.expanduser(text)))
     else:
         password = as_text(os.fsencode(os.environ.get(text, "")))
         # The error omits the name, which may be a password that was put there by mistake.
-        if not password or password.endswith(("\r", "\n")):
-            raise ValueError("the variable of password_env must be set, in UTF-8 and without a line end")
+        if not password or password.isspace() or password.endswith(("\r", "\n")):
+            raise ValueError("the variable of password_env must be set to UTF-8 text without a line end")
     if len(password.encode()) > PASSWORD_BYTES_MAX:
         raise ValueError(f"the password is longer than {PASSWORD_BYTES_MAX} bytes")
     return password
