@@ -22,6 +22,7 @@ from etcdpy.client import (
 )
 from etcdpy.client.transport import caller, retry
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.base.errors import UnreadableResponse
 from tests.client.scripted_server import TIMEOUT_S, Code, ScriptedServer, stop_during_call
 from tests.support.waiting import eventually, wait_until
 
@@ -86,11 +87,18 @@ UNKNOWN_OUTCOMES = [
     (Code.CANCELLED, "context canceled"),
     (Code.UNKNOWN, "panic: index out of range"),
 ]
+INCOMPLETE = "etcdserver: the txn was applied at revision 7 (success branch), but the response is incomplete"
 ERRORS_AFTER_A_WRITE = [
     (Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded"),
     (Code.RESOURCE_EXHAUSTED, "trying to send message larger than max (3 vs. 2)"),
     (Code.UNKNOWN, "etcdserver: request timed out"),
     (Code.UNKNOWN, "etcdserver: server stopped"),
+    (Code.DATA_LOSS, f"etcdserver: {UnreadableResponse(OSError('the database is damaged'))}"),
+    (Code.UNKNOWN, str(UnreadableResponse(OSError("input/output error")))),
+    (Code.DATA_LOSS, f"{INCOMPLETE}: the database is damaged"),
+    (Code.UNKNOWN, f"{INCOMPLETE}: its revision was compacted"),
+    (Code.UNKNOWN, f"{INCOMPLETE}: invalid auth token"),
+    (Code.DATA_LOSS, "a proxy has lost the response"),
 ]
 
 
@@ -98,14 +106,21 @@ def test_error_that_can_follow_a_write_says_so(
     connect: Connect, start_server: Callable[..., ScriptedServer]
 ) -> None:
     server = start_server()
-    client = connect(server.endpoint)
+    client = connect(server.endpoint, user="u", password="p")
     for code, text in ERRORS_AFTER_A_WRITE:
         server.script = abort_with(code, text)
+        server.calls.clear()
         with pytest.raises(EtcdError) as of_write:
             client.put("k", "v")
+        assert server.calls.count("Put") == 1, text
         with pytest.raises(EtcdError) as of_read:
             client.get("k")
         assert (text, of_write.value.maybe_applied, of_read.value.maybe_applied) == (text, True, False)
+    for text in ("etcdserver: corrupt cluster", "etcdserver: the database is damaged"):
+        server.script = abort_with(Code.DATA_LOSS, text)
+        with pytest.raises(EtcdError) as refused:
+            client.put("k", "v")
+        assert not refused.value.maybe_applied
 
 
 def test_repeated_write_remembers_an_attempt_with_an_unknown_outcome(

@@ -41,6 +41,8 @@ _INTERRUPTIONS: Final = (
     "etcdserver: server stopped",
     "etcdserver: leader changed",
 )
+# An etcdpy member has applied the write, and then failed to build the response.
+_APPLIED: Final = ("etcdserver: the request was applied", "etcdserver: the txn was applied")
 # Lowercase messages of the RESOURCE_EXHAUSTED errors that reject a request before it is executed. With any
 # other message, the write may have been applied: a member reports an exceeded quota only after it has applied
 # the write, and it may be the response that is too large.
@@ -136,12 +138,12 @@ def may_have_been_applied(error: EtcdError) -> bool:
     """Return whether an RPC that failed with this error may have taken effect."""
     if isinstance(error, NoLeader):
         return False
-    if error.text.startswith(_INTERRUPTIONS) or isinstance(error, NoSpace):
+    if error.text.startswith((*_APPLIED, *_INTERRUPTIONS)) or isinstance(error, NoSpace):
         return True
     if error.code is Code.RESOURCE_EXHAUSTED:
         return not any(limit in error.text.lower() for limit in _REQUEST_LIMITS)
-    if error.code is Code.UNKNOWN:
-        # UNKNOWN is used both for etcd's rejections that have no specific code and for proxy failures.
+    if error.code in (Code.UNKNOWN, Code.DATA_LOSS):
+        # These codes are used both for a member's rejections and for proxy failures.
         return not error.text.startswith(_REFUSALS)
     return error.code in _OUTCOME_UNKNOWN
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 lazy from pathlib import Path
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import EtcdError, NoSpace
+from etcdpy.client.errors import EtcdError
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, open_writing_client
@@ -104,8 +104,7 @@ def _write(client: CommandClient, pair: KeyValue, value: bytes) -> _Outcome:
     try:
         response = client.try_call(rpcs.TXN, request)
     except EtcdError as error:
-        # etcd can apply the write that exceeds its quota, and still answer with the error.
-        if not error.maybe_applied and not isinstance(error, NoSpace):
+        if not error.maybe_applied:
             raise CommandError(go_error_text(error)) from error
         doubt = f"The outcome is unknown; `history --diff` shows whether {label} was written"
         return _Outcome("unknown", f"{go_error_text(error)}. {doubt}", code=EXIT_ERROR)
