@@ -3,6 +3,7 @@
 import asyncio
 import copy
 import threading
+from unittest.mock import patch
 
 import grpc
 import pytest
@@ -41,7 +42,6 @@ def intercept(client, around):
     )
 
 
-@pytest.mark.release
 def test_many_keys_are_written_read_and_deleted(client):
     wanted = items(700)
     done = client.put_many(wanted)
@@ -147,6 +147,44 @@ def test_lost_response_makes_its_keys_unknown(client):
     assert error.unknown == list(wanted)[256:384]
     assert sorted(error.written + error.unknown) == list(stored(client))
     assert sorted(error.written + error.unknown + error.not_written) == list(wanted)
+
+
+def test_each_failed_batch_counts(shared_server):
+    """One batch is refused, and then the responses of those in flight beside it are lost."""
+    wanted = items(128 * (2 + bulk.IN_FLIGHT_MAX))
+    keys = list(wanted)
+    together = threading.Barrier(bulk.IN_FLIGHT_MAX, timeout=WAIT_S)
+    is_refused = threading.Event()
+    handle = bulk.Batches._handle_failure
+
+    def handle_and_signal(batches, batch, error):
+        handle(batches, batch, error)
+        is_refused.set()
+
+    async def fail(send, rpc, request):
+        first = request.success[0].request_put.key
+        if first == keys[0]:
+            return await send()
+        together.wait()
+        if first == keys[128]:
+            raise error_from_status(grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
+        await send()
+        assert is_refused.wait(WAIT_S)
+        raise error_from_status(grpc.StatusCode.UNAVAILABLE, "reset", maybe_applied=True)
+
+    with shared_server.client() as client, shared_server.client() as failing:
+        intercept(failing, fail)
+        with (
+            patch.object(bulk.Batches, "_handle_failure", handle_and_signal),
+            pytest.raises(BulkWriteError, match="permission denied") as raised,
+        ):
+            failing.put_many(wanted)
+        error = raised.value
+        found = list(stored(client))
+        client.delete(prefix("k/"))
+    assert (error.written, error.unknown) == (keys[:128], keys[256:-128])
+    assert error.not_written == keys[128:256] + keys[-128:]
+    assert found == error.written + error.unknown
 
 
 def test_several_requests_are_in_flight(shared_server):
