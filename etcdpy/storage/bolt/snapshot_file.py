@@ -89,13 +89,8 @@ def check_digest(path: Path, on_read: Callable[[int], None] | None = None) -> in
                 on_read(len(block))
         expected = file.read()
     if expected != digest.digest():
-        raise CorruptFile(f"expected sha256 {_go_bytes(expected)}, got {_go_bytes(digest.digest())}")
+        raise CorruptFile(f"expected sha256 {expected.hex()}, got {digest.hexdigest()}")
     return size - DIGEST_BYTES
-
-
-def _go_bytes(data: bytes) -> str:
-    """Format bytes as Go prints a slice, so that the message matches etcdutl's."""
-    return "[" + " ".join(str(byte) for byte in data) + "]"
 
 
 def summarize(buckets: Buckets, size_bytes: int, keys: KeySet | None = None) -> Status:

@@ -339,7 +339,7 @@ def test_wrong_or_missing_digest_is_refused(tmp_path: Path) -> None:
     with pytest.raises(CorruptFile, match="snapshot missing hash but --skip-hash-check=false"):
         check_digest(path)
     path.write_bytes(data + bytes(32))
-    with pytest.raises(CorruptFile, match=r"expected sha256 \[0 0 0 .*\], got \[\d+ "):
+    with pytest.raises(CorruptFile, match=r"expected sha256 0{64}, got [0-9a-f]{64}$"):
         check_digest(path)
 
 
