@@ -349,6 +349,9 @@ def read_credentials(
             log_line("warn", f"--{password} has no effect without --{user}")
         return None
     name, given = split_user(name, options.text(password))
+    if given is None and options.values.get("from-snapshot") == "-":
+        text = "--from-snapshot=- cannot ask for a password; set ETCDCTL_PASSWORD"
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)
     return name, read_password("Password: ") if given is None else given
 
 

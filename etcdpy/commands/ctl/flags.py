@@ -225,7 +225,7 @@ ARCHIVE: Final = (
     Flag("timeline", "", "Timeline to use if several in the archive match this cluster"),
 )
 FROM_SNAPSHOT: Final = (
-    Flag("from-snapshot", "", "Snapshot of etcd or etcdpy to read instead of the cluster"),
+    Flag("from-snapshot", "", "Snapshot to read instead of the cluster; - is standard input"),
     Flag("skip-hash-check", False, "Accept a snapshot without a valid hash, such as a copied database"),
 )
 HISTORY: Final = (

@@ -1,5 +1,6 @@
 """Reads the file of `--from-snapshot` in place of a cluster."""
 
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
@@ -38,12 +39,20 @@ def has_snapshot(options: Options) -> bool:
     return True
 
 
+def snapshot_path(options: Options) -> Path:
+    """Return the file of `--from-snapshot`, where `-` means standard input. Raises CommandError."""
+    name = options.text("from-snapshot")
+    if name == "-" and os.isatty(0):
+        raise CommandError("--from-snapshot=- needs a pipe or a file, not a terminal", EXIT_BAD_ARGUMENTS)
+    return Path("/dev/stdin" if name == "-" else name)
+
+
 @contextmanager
 def reading_snapshot(options: Options, *, needs_all_writes: bool = False) -> Iterator[Snapshot]:
     """Check the snapshot, and keep it open. Raises CommandError. See `open_backup` for the argument."""
     if not HAS_UNIX_FEATURES:
         raise CommandError(needs_unix("--from-snapshot"))
-    path = Path(options.text("from-snapshot"))
+    path = snapshot_path(options)
     needs_digest = not options.is_set("skip-hash-check")
     with (
         open_snapshot(path, needs_digest=needs_digest, needs_all_writes=needs_all_writes) as snapshot,

@@ -18,6 +18,7 @@ from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import CommandClient, command_errors, open_client
 from etcdpy.commands.ctl.from_snapshot import SnapshotClient, has_snapshot
 from etcdpy.commands.ctl.printer import Printer, write
+from etcdpy.commands.ctl.standard_input import read_value
 from etcdpy.foundation.durations import parse_duration
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import (
@@ -209,7 +210,7 @@ def put_request(arguments: Sequence[str], options: Options) -> pb.PutRequest:
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
     value = b""
     if not ignore_value:
-        value = text_bytes(arguments[1]) if len(arguments) > 1 else sys.stdin.buffer.read()
+        value = text_bytes(arguments[1]) if len(arguments) > 1 else read_value()
         if len(arguments) == 1 and not value:
             raise CommandError(MISSING_PUT_ARGUMENTS, EXIT_BAD_ARGUMENTS)
     with value_errors("bad lease ID ({}), expecting ID in Hex"):

@@ -18,7 +18,7 @@ from etcdpy.commands.ctl.client import open_client
 from etcdpy.commands.ctl.kv import delete_request, put_request, range_request
 from etcdpy.commands.ctl.log_lines import log_line
 from etcdpy.commands.ctl.printer import write
-from etcdpy.commands.ctl.standard_input import read_line
+from etcdpy.commands.ctl.standard_input import read_lines
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import (
     EXIT_INVALID_INPUT,
@@ -46,6 +46,8 @@ TARGETS: Final = {
     "value": pb.Compare.VALUE,
     "lease": pb.Compare.LEASE,
 }
+# Escapes and flags make the text longer than its request.
+LETTERS_PER_BYTE_MAX: Final = 8
 
 
 def txn(arguments: Sequence[str], options: Options) -> None:
@@ -53,13 +55,14 @@ def txn(arguments: Sequence[str], options: Options) -> None:
     check_argument_count(arguments, 0, "txn command does not accept argument")
     client = open_client(options)
     interactive = options.is_set("interactive")
+    lines = read_lines(LETTERS_PER_BYTE_MAX * client.settings.max_request_bytes)
     request = pb.TxnRequest()
     _prompt("compares:", interactive)
-    request.compare.extend(map(parse_compare, _read_block()))
+    request.compare.extend(map(parse_compare, _read_block(lines)))
     _prompt("success requests (get, put, del):", interactive)
-    request.success.extend(map(parse_operation, _read_block()))
+    request.success.extend(map(parse_operation, _read_block(lines)))
     _prompt("failure requests (get, put, del):", interactive)
-    request.failure.extend(map(parse_operation, _read_block()))
+    request.failure.extend(map(parse_operation, _read_block(lines)))
     client.printer.show(responses.txn(client.call(rpcs.TXN, request, no_timeout=True), client.printer))
 
 
@@ -68,10 +71,10 @@ def _prompt(text: str, interactive: bool) -> None:
         write(text + "\n")
 
 
-def _read_block() -> Iterator[str]:
+def _read_block(lines: Iterator[str]) -> Iterator[str]:
     """Yield the lines up to the next empty line. Raises CommandError if the input ends first."""
     while True:
-        line = read_line()
+        line = next(lines, "")
         if not line.endswith("\n"):
             hint = "end each of the three blocks (compares, success, failure) with an empty line"
             log_line("warn", "the transaction is incomplete and was not sent", hint=hint)

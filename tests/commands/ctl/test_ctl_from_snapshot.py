@@ -224,24 +224,23 @@ def cluster(candidate, tmp_path_factory):
         yield server, client
 
 
-def run_ctl(*arguments, code=0):
+def run_ctl(*arguments, code=0, piped=b""):
     done = subprocess.run(
-        [*PROGRAM, *arguments], capture_output=True, text=True, env=clean_environment(), check=False
+        [*PROGRAM, *arguments], input=piped, capture_output=True, env=clean_environment(), check=False
     )
     assert done.returncode == code, done.stdout + done.stderr
-    return done.stderr if code else json.loads(done.stdout)
+    return done.stderr.decode() if code else json.loads(done.stdout)
 
 
-def roll_back(server, root, file, *more, code=0):
+def roll_back(server, root, file, *more, **options):
     connection = (f"--endpoints={server.endpoint}", "--command-timeout=60s", "-wjson")
-    return run_ctl(*connection, "rollback", root, "--prefix", f"--from-snapshot={file}", *more, code=code)
+    return run_ctl(*connection, "rollback", root, "--prefix", f"--from-snapshot={file}", *more, **options)
 
 
 def values(client, root):
     return {pair.key.decode().removeprefix(root): pair.value for pair in client.get(prefix(root))}
 
 
-@pytest.mark.release
 def test_rollback_restores_a_compacted_prefix_and_keeps_later_writes(cluster, tmp_path):
     server, client = cluster
     root = "/undo/"
@@ -259,6 +258,19 @@ def test_rollback_restores_a_compacted_prefix_and_keeps_later_writes(cluster, tm
         "theirs": b"later"
     }
     assert client.get("/outside").value == b"kept"
+
+
+def test_a_snapshot_is_read_from_a_pipe(cluster, tmp_path):
+    server, client = cluster
+    client.put("/piped/a", "saved")
+    client.save_snapshot(tmp_path / "file")
+    client.delete("/piped/a")
+    piped = (tmp_path / "file").read_bytes()
+    assert "ETCDCTL_PASSWORD" in roll_back(server, "/piped/", "-", "-y", "--user=a", piped=piped, code=128)
+    span = ("kube", "undelete", f"--endpoints={server.endpoint}", "--revisions=2", "--from-snapshot=-")
+    assert "save the pipe to a file" in run_ctl(*span, piped=piped, code=128)
+    roll_back(server, "/piped/", "-", "-y", piped=piped)
+    assert values(client, "/piped/") == {"a": b"saved"}
 
 
 @pytest.mark.release

@@ -1,10 +1,14 @@
 """Endpoints, passwords, variables and standard input as people on Linux, macOS and Windows provide them."""
 
+import io
 import subprocess
 import sys
 
 import pytest
 
+from etcdpy.commands.ctl import standard_input
+from etcdpy.commands.ctl.main import run_command
+from tests.operations.backup.rolling_back import PATIENT
 from tests.support.ctl_fork_server import ForkServer
 from tests.support.programs import clean_environment
 from tests.support.server import Server
@@ -137,3 +141,42 @@ def test_passwords_from_files(ctl):
         assert "starts with a byte order mark" in ctl("get", "a", **{"\ufeffETCDCTL_USER": "root:grün"})[2]
     finally:
         assert ctl("auth", "disable", "--user=root:grün")[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("arguments", "start", "repeated"),
+    [
+        (["user", "passwd", "x", "--interactive=false"], b"", b"\0"),
+        (["user", "add", "x", "--interactive=false"], b"secret\n", b"x" * 4095 + b"\n"),
+        (["get", "a", "--user=root"], b"", b"x"),
+        (["watch", "-i"], b"", b"x"),
+        (["txn", "--max-request-bytes=100"], b"\n", b"get a\n"),
+        (["put", "a"], b"", b"\0"),
+    ],
+    ids=lambda value: value[0] if isinstance(value, list) else "",
+)
+@pytest.mark.land
+def test_endless_input_is_refused(server, monkeypatch, capfd, arguments, start, repeated):
+    class Endless(io.RawIOBase):
+        position = 0
+
+        def readable(self):
+            return True
+
+        seekable = readable
+
+        def tell(self):
+            return self.position
+
+        def readinto(self, buffer):
+            assert self.position < 2 * standard_input.VALUE_BYTES_MAX, "the read has no limit"
+            data = (b"" if self.position else start) + repeated * (
+                min(len(buffer), 1 << 20) // 2 // len(repeated) + 1
+            )
+            buffer[: len(data)] = data
+            self.position += len(data)
+            return len(data)
+
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BufferedReader(Endless(), 1 << 16), "utf-8"))
+    assert run_command([f"--endpoints={server.endpoint}", *PATIENT, *arguments]) == 3
+    assert "standard input is too long" in capfd.readouterr().err

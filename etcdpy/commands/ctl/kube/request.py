@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.changes.revisions import Span
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
-from etcdpy.commands.ctl.from_snapshot import has_snapshot
+from etcdpy.commands.ctl.from_snapshot import has_snapshot, snapshot_path
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN, Kind, find_kinds
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place
 from etcdpy.commands.ctl.rollback.request import archive_problems, check_problems
@@ -48,9 +48,11 @@ def parse_revisions(arguments: Sequence[str], options: Options) -> Span:
     """Check the command line of `undelete --revisions`. Raises CommandError."""
     found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", options.text("revisions").strip())
     span = Span(int(found[1]), int(found[2] or found[1])) if found else Span(0, 0)
+    is_piped = has_snapshot(options) and snapshot_path(options).is_fifo()
     problems = (
         (bool(arguments), "--revisions takes no KIND/NAME; -n selects a namespace"),
         ("deleted-at" in options.given, "--revisions and --deleted-at cannot be set at the same time"),
+        (is_piped, "--revisions reads the snapshot twice; save the pipe to a file"),
         (not (span.first and span.last), "--revisions must be FIRST-LAST, such as 17-20; see `kube deleted`"),
         (span.first > span.last, f"the span is reversed; write --revisions={span.last}-{span.first}"),
     )
