@@ -214,8 +214,8 @@ def test_a_missing_password_changes_nothing(scene, monkeypatch):
 def test_a_user_without_a_password_has_to_be_asked_for(scene):
     users = {"bob": {"roles": []}}
     for flag in ("--dry-run", "-y"):
-        report = json.loads(scene.deploy({}, users, flag, "-wjson", code=1))
-        assert (report["status"], report["problems"][0]["kind"]) == ("refused", "password")
+        scene.deploy({}, users, flag, code=3)
+        assert "the new user bob could never get a password" in scene.errors
     assert scene.accounts["users"] == {}
     scene.deploy({}, users, "-y", "--allow-no-password")
     assert "nothing to do" in scene.deploy({}, users)

@@ -29,7 +29,6 @@ from etcdpy.commands.ctl.access.plan import (
 from etcdpy.commands.ctl.access.report import AccessReport
 from etcdpy.commands.ctl.changes.foreign_keys import ends_inside_word
 from etcdpy.commands.ctl.changes.problems import Problem
-from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.changes.signals import stopping_on_signals
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
@@ -81,7 +80,8 @@ def apply(arguments: Sequence[str], options: Options) -> None:
     path = arguments[0]
     if path == STANDARD_INPUT:
         check_needs_no_input(options)
-    file = AccessFile(path, prunes=options.is_set("prune"))
+    is_allowed = options.is_set("allow-no-password")
+    file = AccessFile(path, prunes=options.is_set("prune"), allows_no_password=is_allowed)
     with closing(open_writing_client(options)) as client:
         with before_writing():
             run = _Run(client, file)
@@ -151,7 +151,6 @@ class _Run:
         if problems := [*find_problems(current, self._target, callers), *self._find_wide_prefixes()]:
             self._refuse(problems)
         passwords = self._file.read_passwords(self._new_users)
-        self._check_new_users()
         if not self._reading.status.enabled:
             report.notes.append("Authentication is off, so everyone may do everything until `auth enable`.")
         try:
@@ -240,14 +239,3 @@ class _Run:
         self.report.show_preview()
         self.report.show_result("refused")
         raise CommandError("; ".join(problem.text for problem in problems))
-
-    def _check_new_users(self) -> None:
-        """Refuse to create a user without a password, unless the file or a flag asks for that."""
-        unstated = [user for user in self._new_users if user not in self._file.password_sources]
-        if unstated and not self._client.options.is_set("allow-no-password"):
-            text = (
-                f"{count_text(len(unstated), 'new user')}, such as {name_label(unstated[0])}, would have no "
-                "password, and could not get one later; write password_file, password_env or "
-                "no_password: true, or pass --allow-no-password"
-            )
-            self._refuse([Problem("password", text)])

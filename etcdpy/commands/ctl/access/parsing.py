@@ -35,6 +35,7 @@ _PASSWORD_FIELDS: Final = {
     "password_env": "the name of a variable",
     "no_password": "the value true",
 }
+_GIVE_PASSWORD: Final = "give it password_file or password_env, or no_password: true if it has a certificate"
 
 
 class AccessFile:
@@ -47,12 +48,13 @@ class AccessFile:
         prefixes: the role and the keys of each permission that is written as a prefix.
     """
 
-    def __init__(self, path: str, *, prunes: bool) -> None:
+    def __init__(self, path: str, *, prunes: bool, allows_no_password: bool = False) -> None:
         self.accounts = Accounts()
         self.password_sources: dict[str, tuple[str, Token]] = {}
         self.prefixes: set[tuple[str, Keys]] = set()
         self._path = path
         self._prunes = prunes
+        self._allows_no_password = allows_no_password
         # The preview and the requests repeat a name for each of its permissions or roles.
         self._names = SizeLimit("the names of all grants", FILE_BYTES_MAX)
         with file_errors(path):
@@ -75,11 +77,11 @@ class AccessFile:
             for user in users:
                 source = self.password_sources.get(user)
                 if source is None and user == ROOT:
-                    raise FileError(
-                        None,
-                        "without a password, the new user root would be locked out by `auth enable`; give it "
-                        "password_file or password_env, or no_password: true if it has a certificate",
-                    )
+                    problem = "without a password, the new user root would be locked out by `auth enable`"
+                    raise FileError(None, f"{problem}; {_GIVE_PASSWORD}")
+                if source is None and not self._allows_no_password:
+                    problem = f"the new user {name_label(user)} could never get a password"
+                    raise FileError(None, f"{problem}; {_GIVE_PASSWORD}, or pass --allow-no-password")
                 if source is not None and source[0] != "no_password":
                     field, value = source
                     try:
