@@ -55,6 +55,7 @@ def test_refusals_and_omissions_name_their_cause(candidate, tmp_path):
         check_message(output, "name is in use", "secret/db0-0")
         check_message(output, "is taken by", address)
         check_message(output, "volume was deleted", "shop-0-0")
+        node.paste(steps.choice("namespace/shop") + WRITE_UNASKED + " --allow-missing-objects")
         assert shop.send("secrets", "/db0-0") == secret
         assert "cart0" not in shop.listed("services")
 

@@ -247,6 +247,7 @@ CONFIRMATION: Final = (SKIP_SPACE_CHECK, *_PREVIEW)
 ANY_PREFIX: Final = Flag(
     "allow-any-prefix", False, "Go on even if a prefix looks mistyped, such as /app for /app/"
 )
+_SKIP_LEASED: Final = Flag("skip-leased", False, "Leave keys with a lease alone, and write the others")
 ROLLBACK: Final = (
     Flag("prefix", False, "Roll back all keys with this prefix"),
     Flag("revert", "", "Revisions to undo (17, 17-20 or 17-20,23); later changes are kept"),
@@ -258,6 +259,8 @@ ROLLBACK: Final = (
     Flag("unchanged-since", 0, "Skip keys that changed after this revision (default: current revision)"),
     Flag("diff", False, "Show how the values differ"),
     Flag("discard-moved", False, "Also remove values that were moved here, and have no other copy"),
+    Flag("skip-modified", False, "Leave keys with a later change alone, and write the others"),
+    _SKIP_LEASED,
     ANY_PREFIX,
     *CONFIRMATION,
 )
@@ -281,6 +284,7 @@ KUBE_UNDELETE: Final = (
     *FROM_SNAPSHOT,
     Flag("allow-other-cluster", False, "Accept a snapshot that lacks this cluster's uid of kube-system"),
     Flag("allow-unreadable", False, "Also write objects whose encryption key or CRD version seems retired"),
+    Flag("allow-missing-objects", False, "Write the other objects even if some do not return"),
     Flag("controller-manager-stopped", False, "Confirm that a controller manager without a Lease is stopped"),
     KUBE_PREFIX,
     *CONFIRMATION,
@@ -298,6 +302,8 @@ APPLY: Final = (
     Flag("syntax", "", "Syntax of a dump or tree (yaml, json, toml; default: the file's suffix)"),
     Flag("document", 0, "Document to read if a tree has several; the first with content is 1"),
     Flag("dest-prefix", "", "Write under this prefix instead of the file's"),
+    Flag("skip-leased", False, "Leave out the keys that have a lease in etcdctl's export"),
+    Flag("discard-consul-metadata", False, "Import keys without their flags, namespaces and partitions"),
     ANY_PREFIX,
     Flag("atomic", False, "Make all changes in one transaction, or none"),
     Flag("max-deletes", 0, "Write nothing if more keys would be deleted (default: no limit)"),
@@ -326,7 +332,7 @@ TRANSFER: Final = (
     Flag("skip-existing", False, "Leave such keys and their sources alone, and write the others"),
     Flag("unchanged-since", 0, "With --overwrite, keep destination keys written after this revision"),
     Flag("include-locks", False, "Also write keys with a lease, even if they are locks"),
-    Flag("skip-leased", False, "Leave keys with a lease alone, and write the others"),
+    _SKIP_LEASED,
     Flag("revert", "", "Undo the run that has printed these revisions (17, 17-20 or 17-20,23)"),
     *CONFIRMATION,
     ANY_PREFIX,

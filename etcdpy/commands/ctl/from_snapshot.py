@@ -1,6 +1,5 @@
 """Reads the file of `--from-snapshot` in place of a cluster."""
 
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
@@ -40,10 +39,8 @@ def has_snapshot(options: Options) -> bool:
 
 
 def snapshot_path(options: Options) -> Path:
-    """Return the file of `--from-snapshot`, where `-` means standard input. Raises CommandError."""
+    """Return the file of `--from-snapshot`, where `-` means standard input."""
     name = options.text("from-snapshot")
-    if name == "-" and os.isatty(0):
-        raise CommandError("--from-snapshot=- needs a pipe or a file, not a terminal", EXIT_BAD_ARGUMENTS)
     return Path("/dev/stdin" if name == "-" else name)
 
 

@@ -124,16 +124,16 @@ HISTORY_EXAMPLES: Final = f"""  # Show the last changes of a key, with their val
 
 ROLLBACK: Final = """Undoes changes of a key, or of all keys with a prefix.
 
---revert undoes only what those revisions have changed. A key that has got another value since is a conflict:
-it is left alone, and the exit code is 1. --to-rev undoes all changes after a revision.
+--revert undoes only what those revisions have changed. If a key has got another value since, nothing is
+written without --skip-modified. --to-rev undoes all changes after a revision.
 
 The command lists the keys that it would create, change and delete, and asks for confirmation. The changes are
 new writes, so watchers see them and other keys are unaffected. The old values come from the cluster's history
 or, with --from-backup, from its backup archive. --from-snapshot restores the keys that a snapshot has, by
 default at its newest revision.
 
-A key that differs is skipped if its old or current version has a lease, or if it changes during the rollback.
-The exit code is then 1. The command writes nothing if it would remove the only copy of a moved value.
+Nothing is written if the old or current version of a key that differs has a lease, or if the only copy of a
+moved value would be removed. A key that changes during the rollback is skipped, and the exit code is then 1.
 A large rollback needs several transactions; if it is interrupted, resume it with the command that it printed.
 
 For deleted Kubernetes objects, use kube undelete."""
@@ -168,8 +168,8 @@ The controller manager must be stopped on each node, except for objects without 
 are no namespaces, PVCs or volumes. The command checks that its Lease is no longer renewed, which takes 24
 seconds with Kubernetes' defaults.
 
-Events and the pods of controllers do not return. The preview names what else is left out. The exit code is
-then 1, except for Jobs, pods, and taken names other than those of claims and Secrets."""
+Events and the pods of controllers do not return. The preview names what else is left out. That needs
+--allow-missing-objects, except for Jobs, pods, and taken names other than those of claims and Secrets."""
 
 KUBE_UNDELETE_EXAMPLES: Final = f"""  # Bring back a namespace that was deleted a moment ago
   {NAME} kube undelete namespace/shop
@@ -212,8 +212,8 @@ implies --format=env, and .toml implies --format=tree.
            the items after 9 are named 910, 911 and so on, because Traefik sorts them as text
   env      a .env file; a $ that other programs would expand needs single quotes
   dir      a folder with one key for each file; hidden names are skipped, and links must stay inside it
-  etcdctl  the output of "etcdctl get -w json"; keys that had a lease are skipped
-  consul   the output of "consul kv export"; flags, namespaces and partitions are dropped
+  etcdctl  the output of "etcdctl get -w json"; keys that had a lease need --skip-leased
+  consul   the output of "consul kv export"; flags and namespaces need --discard-consul-metadata
 The last two have whole keys, so they need --dest-prefix only for --prune. With --dest-prefix=/old, their
 key /app/host becomes /old/app/host. A skipped key is not pruned either.
 

@@ -1,8 +1,7 @@
 """Reads lines from standard input in any encoding that editors and shells commonly write.
 
 UTF-16 and UTF-32 are converted. Other input is kept byte for byte, because keys and values need not be UTF-8.
-The value of `put` is binary data, and is never converted. Each read has a limit, because a device or a pipe
-may never end.
+The value of `put` is binary data, and is never converted. All reads are bounded, as input may be endless.
 """
 
 import io

@@ -75,12 +75,30 @@ def test_leased_keys_of_an_export_are_neither_written_nor_pruned(scene):
     scene.put_leased("lock")
     scene.file.write_text(scene.ctl("get", scene.prefix, "--prefix", "-wjson"))
     scene.clear()
-    assert "because of a lease in the export: 1 key" in scene.apply("--format=etcdctl", "-y")
+    for flag in ("--dry-run", "-y"):
+        scene.apply("--format=etcdctl", flag, code=1)
+        assert ("--skip-leased" in scene.errors, scene.keys) == (True, {})
+    assert "because of a lease in the export: 1 key" in scene.apply("--format=etcdctl", "--skip-leased", "-y")
     scene.apply("--format=etcdctl", f"--dest-prefix={scene.prefix}", "--prune", "-y", code=128)
     assert scene.keys == {"a": "\xff", "empty": ""}
     scene.put({f"copy{scene.prefix}{name}": "old" for name in ("a", "lock", "other")})
-    report = scene.report("--format=etcdctl", f"--dest-prefix={scene.prefix}copy", "--prune", "-y")
+    report = scene.report(
+        "--format=etcdctl", f"--dest-prefix={scene.prefix}copy", "--prune", "--skip-leased", "-y"
+    )
     assert report["keys"]["deleted"] == [f"copy{scene.prefix}other"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "code"),
+    [({"flags": 42}, 1), ({"namespace": "a"}, 1), ({"flags": 0, "partition": "default"}, 0)],
+)
+def test_the_loss_of_consuls_metadata_has_to_be_asked_for(scene, fields, code):
+    scene.file.write_text(json.dumps([{"key": f"{scene.prefix}a", "value": "Yg==", **fields}]))
+    for flag in ("--dry-run", "-y"):
+        scene.apply("--format=consul", flag, code=code)
+    assert scene.keys == ({} if code else {"a": "b"})
+    scene.apply("--format=consul", "--discard-consul-metadata", "-y")
+    assert scene.keys == {"a": "b"}
 
 
 def test_dump_at_a_revision_without_leased_keys(scene):

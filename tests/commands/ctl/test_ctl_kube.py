@@ -57,10 +57,10 @@ class Terminal(io.StringIO):
 def test_an_undelete_from_an_unconfirmed_history_is_no_success(scene, monkeypatch):
     scene.delete_shop()
     monkeypatch.setattr(PastEvents, "is_confirmed", property(lambda _: False, lambda *_: None), raising=False)
-    assert "objects may be missing" in scene.refused("ns/shop --dry-run")
+    for flag in ("--dry-run", "--yes"):
+        assert "objects may be missing" in scene.refused(f"ns/shop {flag}")
 
 
-@pytest.mark.release
 @BOTH_SERVERS
 def test_a_namespace_is_listed_and_returns_one_object_at_a_time(scene):
     neighbour = SETTINGS.but(path="shop2/settings")
@@ -142,7 +142,7 @@ def test_a_terminal_waits_for_the_stop_and_decides_again(scene, monkeypatch):
     scene.delete_shop()
     monkeypatch.setattr(sys, "stdin", Terminal("y\ny\n"))
     scene.clock.actions = [scene.renew, lambda: scene.store(service("a/b", "10.96.0.5")), scene.compact]
-    output = scene.kube("undelete ns/shop", 1)
+    output = scene.kube("undelete ns/shop --allow-missing-objects")
     assert (output.count("Make these changes?"), "Waiting until" in output) == (2, True)
     assert [one for one in RESTORED if not scene.has(one)] == [SERVICE]
 
@@ -236,7 +236,6 @@ def test_dependents_are_found_in_other_namespaces(scene):
         assert scene.has(*objects)
 
 
-@pytest.mark.release
 @ETCDPY
 def test_what_is_left_out_is_named(scene):
     scene.store(SECRET.but(key_name="old"), JOB)
@@ -244,7 +243,9 @@ def test_what_is_left_out_is_named(scene):
     scene.delete_shop()
     scene.remove(VOLUME, JOB)
     scene.store(SHOP.but(life=2), DEPLOYMENT.but(life=2), service("a/b", "10.96.0.5"))
-    output = scene.kube("undelete ns/shop --yes", 1)
+    for flag in ("--dry-run", "--yes"):
+        assert "--allow-missing-objects writes the others" in scene.refused(f"ns/shop {flag}")
+    output = scene.kube("undelete ns/shop --yes --allow-missing-objects")
     for text in (
         "namespace/shop was made again",
         "configmap/settings -n shop: its value is malformed",
@@ -254,9 +255,12 @@ def test_what_is_left_out_is_named(scene):
         "secret/login -n shop: no live Secret uses its encryption key aescbc:v1:old",
         "service/web -n shop: its address 10.96.0.5 is taken by service/b -n a",
         "Restored: 3 objects",
+        "When you have dealt with what was left out",
+        "--allow-missing-objects --yes",
     ):
         assert text in output
-    assert scene.kube("undelete ns/shop --yes --allow-unreadable -wjson", 1)["kinds"] == {"Secret": 1}
+    report = scene.kube("undelete ns/shop --yes --allow-unreadable --allow-missing-objects -wjson")
+    assert report["kinds"] == {"Secret": 1}
     assert "replaced" in scene.kube("deleted --all")
 
 
@@ -307,7 +311,8 @@ def test_one_object_of_a_deleted_namespace_returns_with_dependents_that_went_fir
     scene.store(SHOP.but(life=2))
     if from_backup:
         scene.client.compact(began)
-        output = scene.kube("undelete wd/db -n shop --dry-run")
+        assert "dependents may be missing" in scene.refused("wd/db -n shop --yes")
+        output = scene.kube("undelete wd/db -n shop --dry-run --allow-missing-objects")
         assert ("shop was terminating by then" in output, "must be stopped" in output) == (True, True)
     assert "It went with" in scene.kube(f"undelete wd/db -n shop --yes {scene.backup * from_backup}")
     assert scene.has(WIDGET, STATEFUL_SET, CLAIM)

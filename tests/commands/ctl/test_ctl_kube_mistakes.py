@@ -140,7 +140,7 @@ def test_an_omission_does_not_stop_the_other_rows(scene):
     scene.store(twin)
     remove_each(scene, JOB, pod, twin, SETTINGS, hidden, DEPLOYMENT, REPLICA_SET, SECRET)
     last = scene.store(DEPLOYMENT.but(life=2))
-    report = scene.kube(f"undelete --revisions={first}-{last} --yes -wjson", 1)
+    report = scene.kube(f"undelete --revisions={first}-{last} --yes --allow-missing-objects -wjson")
     reasons = "name-taken unfinished-job bare-pod address-taken owner-missing mark-unknown mark-unknown"
     assert [omission["reason"] for omission in report["left_out"]] == reasons.split()
     assert scene.has(SECRET, SERVICE, DEPLOYMENT.but(life=2))
@@ -330,7 +330,8 @@ def test_a_span_says_what_encryption_hides(scene):
     secret = SECRET.but(key_name="key")
     scene.store(claim, secret)
     began = scene.store(claim.marked)
-    output = scene.kube(f"undelete {remove_each(scene, claim, secret)} --allow-unreadable --yes", 1)
+    span = remove_each(scene, claim, secret)
+    output = scene.kube(f"undelete {span} --allow-unreadable --allow-missing-objects --yes")
     assert "Restored: 1 object" in output
     assert "Encryption hides whether secret/login" in output
     output = scene.kube(f"undelete pvc/data -n shop --deleted-at={began} --yes")

@@ -153,6 +153,8 @@ def test_an_overwrite_needs_a_flag(scene, command):
         ("mv Pa/1", 128, "two arguments"),
         ("mv Pa/1 Pb --overwrite --skip-existing", 128, "only one of"),
         ("cp Pa/ Pb --prefix", 128, "bNAME; end both with /"),
+        ("mv Pa/1 Pb/", 128, "name whole keys"),
+        ("cp Pa/1 Pb/", 128, "name whole keys"),
         ("mv Pa/ Pb// --prefix", 128, "contains //"),
         ("mv Pa/ Pb/", 1, "add --prefix"),
         ("mv Pc/ Pb/ --prefix", 1, "no key begins with"),
@@ -242,15 +244,16 @@ def test_a_held_lock_is_neither_moved_nor_copied(scene, hold):
     scene.transfer("mv")
 
 
-def test_a_move_refuses_a_prefix_that_ends_inside_a_word(scene):
+@both_commands
+def test_a_prefix_that_ends_inside_a_word_is_refused(scene, command):
     scene.put({"app/a": "1", "apple/price": "3"})
-    arguments = ("mv", f"{scene.prefix}app", f"{scene.prefix}old", "--prefix")
+    arguments = (command, f"{scene.prefix}app", f"{scene.prefix}old", "--prefix")
     for flag in ("--yes", "--dry-run"):
         scene.refuse("ends inside a word", *arguments, flag)
     scene.undo(scene.ctl(*arguments, "--yes", "--allow-any-prefix"))
     scene.put({"apple/price": None})
     scene.ctl(*arguments, "--yes")
-    assert scene.keys == {"old/a": "1"}
+    assert scene.keys == {"old/a": "1"} | ({"app/a": "1"} if command == "cp" else {})
 
 
 @both_commands

@@ -52,7 +52,16 @@ def test_every_combination_of_before_after_and_now(scene):
             if (state := name[moment]) != "-":
                 scene.client.put(scene.prefix + name, values[state], lease=lease if state == "L" else 0)
         revisions.append(scene.revision)
-    report = scene.decode(scene.revert(f"{revisions[0] + 1}-{revisions[1]}", "-y", "-wjson", code=1))
+    span = f"{revisions[0] + 1}-{revisions[1]}"
+    for flag, kind in (("--skip-leased", "modified"), ("--skip-modified", "leased")):
+        refused = scene.decode(scene.revert(span, flag, "-y", "-wjson", code=1))
+        assert (refused["status"], [problem["kind"] for problem in refused["problems"]]) == (
+            "refused",
+            [kind],
+        )
+        assert scene.revision == revisions[2]
+    report = scene.decode(scene.revert(span, "--skip-leased", "--skip-modified", "-y", "-wjson"))
+    assert "--skip-leased --skip-modified" in report["command"]
     states = {name: name[0 if name[1] == name[2] and "L" not in name else 2] for name in names}
     assert scene.keys == {name: values[state] for name, state in states.items() if state != "-"}
     assert set(report["keys"]["modified"]) == {name for name in names if set(name) == set("-ea")}
@@ -123,7 +132,7 @@ def test_several_spans_are_reverted_key_by_key(scene):
     scene.put(before="theirs", after="theirs", between="theirs", brief="theirs")
     scene.put(before="own", between="own again", twice="own again", brief=None)
     report = scene.decode(
-        scene.revert(f"{start + 1}-{start + 4},{start + 9}-{start + 12}", "-y", "-wjson", code=1)
+        scene.revert(f"{start + 1}-{start + 4},{start + 9}-{start + 12}", "-y", "-wjson", "--skip-modified")
     )
     assert report["keys"]["modified"] == ["after", "between"]
     assert scene.keys == {
@@ -191,7 +200,9 @@ def test_a_leased_key_fails_the_rollback_only_if_it_differs(scene):
     scene.put(session=None)
     for flag in ("--dry-run", "--yes"):
         assert scene.json(then, flag, code=1)["keys"]["leased"] == ["session"]
-    assert ("because of a lease" in scene.errors, scene.keys) == (True, {"a": "1"})
+    assert ("because of a lease" in scene.errors, scene.keys) == (True, {"a": "2"})
+    scene.json(then, "--yes", "--skip-leased")
+    assert scene.keys == {"a": "1"}
 
 
 def test_the_merge_reads_its_states_as_streams():

@@ -98,7 +98,7 @@ def run_history(scene, chance, *, has_foreign_writes):
                 continue
         expected, conflicts = merged(before, after, now) if has_foreign_writes else (before, [])
         # With so few values, a deployment can look like a move, whose last copy a revert would keep.
-        report = scene.paste(output, *flags, "--discard-moved", code=1 if conflicts else 0)
+        report = scene.paste(output, *flags, "--discard-moved", *(["--skip-modified"] if conflicts else []))
         assert (scene.keys, report["keys"].get("modified", [])) == (expected, conflicts)
         disturb()
 

@@ -173,7 +173,7 @@ def test_keys_with_a_lease_then_or_now_are_skipped(scene):
     before = scene.keys
     assert f"lease     {scene.root.decode()}gone\n" in scene.text(then, "--dry-run", code=1)
     leased = ["attached", "gone", "new", "released"]
-    assert scene.json(then, "--yes", code=1)["keys"] == {"changed": ["plain"], "leased": leased}
+    assert scene.json(then, "--yes", "--skip-leased")["keys"] == {"changed": ["plain"], "leased": leased}
     assert scene.keys == before | {"plain": "1"}
 
 

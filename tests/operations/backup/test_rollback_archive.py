@@ -66,7 +66,7 @@ def test_compacted_revisions_and_times_come_from_an_encrypted_archive(
     assert "--identity" in scene.errors
 
     preview = scene.decode(
-        scene.run(*scene.command(f"--to-time={between}", *source, "--dry-run", "-wjson"), code=1)
+        scene.run(*scene.command(f"--to-time={between}", *source, "--dry-run", "--skip-leased", "-wjson"))
     )
     assert (preview["to_revision"], archive.UNCONFIRMED in preview["notes"]) == (second, False)
     assert f"--timeline={preview['timeline']}" in preview["command"]
@@ -80,7 +80,7 @@ def test_compacted_revisions_and_times_come_from_an_encrypted_archive(
 
     scene.client.compact(scene.revision)
     assert scene.repeat(preview, "--yes", code=1)["keys"] == report["keys"]
-    scene.text(first, *source, "--yes", code=1)
+    scene.text(first, *source, "--yes", "--skip-leased")
     assert scene.keys == {"a": "1", "\xff": "1"}
 
     for flags, code, text in (

@@ -40,10 +40,10 @@ def find_key_of_longer_word(prefix: bytes, keys: Iterable[bytes]) -> bytes | Non
 
 
 def check_prefix_end(prefix: bytes, keys: Iterable[bytes], options: Options) -> None:
-    """Raise CommandError if the prefix ends inside a word. Call it only for a run that deletes a key.
+    """Raise CommandError if the prefix ends inside a word. Call it only for a run that deletes or copies.
 
     Args:
-        keys: the existing keys under the prefix that the run deletes or changes.
+        keys: the existing keys under the prefix that the run deletes, changes or copies.
     """
     if not options.is_set(ANY_PREFIX.name) and (key := find_key_of_longer_word(prefix, keys)):
         raise CommandError(

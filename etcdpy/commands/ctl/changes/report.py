@@ -76,6 +76,10 @@ class PlanReport(ABC):
     def find_conflict(self) -> CommandError | None:
         """Return the error for a run that has left keys alone because of other clients, if that is one."""
 
+    def find_omissions(self) -> Iterable[Problem]:
+        """Return what the plan is known to leave undone, unless a flag accepts it."""
+        return ()
+
     @abstractmethod
     def _headlines(self, work: str) -> Iterator[str]:
         """Yield the first lines of the preview's summary. `work` has the numbers of writes."""

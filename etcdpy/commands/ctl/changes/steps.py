@@ -56,7 +56,7 @@ def preview(
 ) -> tuple[Limits, int]:
     """Print the plan. Return the transaction limits and the number of transactions needed.
 
-    A missing permission or a lack of space raises CommandError, also in a dry run.
+    A missing permission, a lack of space or a known omission raises CommandError, also in a dry run.
 
     Args:
         check: receives both results before anything is printed, and raises CommandError to refuse the plan.
@@ -69,7 +69,7 @@ def preview(
         watch.check()
         if plan.count(KeyState.PENDING):
             limits = find_limits(history, plan)
-            problems = list(find_problems(history, plan, limits))
+            problems = [*find_problems(history, plan, limits), *report.find_omissions()]
         if is_one_by_one:
             limits = ONE_BY_ONE
         transactions = sum(1 for _ in limits.divide(plan.pending_sizes()))

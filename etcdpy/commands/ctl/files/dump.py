@@ -11,13 +11,14 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
+from etcdpy.commands.ctl.changes.foreign_keys import ends_inside_word
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX
 from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
 from etcdpy.commands.ctl.files.key_file import syntax_of
 from etcdpy.commands.ctl.files.output import Fields, as_base64, as_text
-from etcdpy.commands.ctl.files.prefixes import warn_about_open_end
+from etcdpy.commands.ctl.files.prefixes import warn
 from etcdpy.commands.ctl.files.yaml_output import yaml_parts
 from etcdpy.commands.ctl.from_snapshot import open_prefix_reader
 from etcdpy.commands.ctl.scan import print_scan, temporary_file
@@ -27,6 +28,7 @@ from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.operations.invocation.progress import set_output_format
+from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.kv_pb2 import KeyValue
@@ -42,7 +44,9 @@ def dump(arguments: Sequence[str], options: Options) -> None:
     if not path and sys.stdout.isatty():
         set_output_format("yaml")
     with closing(open_dumping_client(options, prefix)) as client:
-        warn_about_open_end(prefix)
+        if ends_inside_word(prefix):
+            label = key_label(prefix)
+            warn(f"the prefix {label} does not end with /, so it also covers keys such as {label}2/name")
         is_json = client.printer.format == "json"
         store = partial(_store, syntax_of(path, "dump") or ("json" if is_json else "yaml"), not path)
         history = History(client, Selection(prefix, is_prefix=True))

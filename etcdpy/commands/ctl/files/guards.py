@@ -61,6 +61,14 @@ def find_objections(plan: FilePlan, options: Options) -> Iterator[Problem]:
             "lease",
             f"a lease holds {names}, which the file names; remove such keys from the file or the cluster",
         )
+    file = plan.target.file
+    if file.skipped and not file.skips_hidden_names and not options.is_set("skip-leased"):
+        names = _name_some(sorted(file.skipped), len(file.skipped))
+        yield Problem("skipped", f"the export has a lease for {names}; --skip-leased leaves such keys out")
+    if file.with_metadata and not options.is_set("discard-consul-metadata"):
+        names = _name_some(file.with_metadata, len(file.with_metadata))
+        text = f"etcd cannot store the flags, namespace or partition of {names}"
+        yield Problem("metadata", f"{text}; --discard-consul-metadata imports only keys and values")
     allowed = options.number("max-deletes")
     if "max-deletes" in options.given and deletions > allowed:
         text = f"this would delete {count_text(deletions, 'key')}, and --max-deletes allows {allowed:,}"

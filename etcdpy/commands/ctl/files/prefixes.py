@@ -18,13 +18,6 @@ lazy from etcdpy.operations.invocation.options import Options
 _CHECK_PREFIX: Final = "check that no variable in the prefix is unset"
 
 
-def warn_about_open_end(prefix: bytes) -> None:
-    """Write a warning unless the prefix is empty or ends with a separator, such as `/` or `:`."""
-    if ends_inside_word(prefix):
-        label = key_label(prefix)
-        warn(f"the prefix {label} does not end with /, so it also covers keys such as {label}2/name")
-
-
 def check_new_prefix(old: bytes | None, new: bytes, names: Collection[bytes], options: Options) -> None:
     """Raise CommandError if the prefix that replaces `old` before these names looks mistyped."""
     if new == old or not names or options.is_set(ANY_PREFIX.name):
@@ -45,10 +38,27 @@ def check_new_prefix(old: bytes | None, new: bytes, names: Collection[bytes], op
     raise CommandError(f"{problem}, or pass --{ANY_PREFIX.name}", EXIT_BAD_ARGUMENTS)
 
 
-def warn_about_destination(file: KeyFile, prefix: bytes) -> None:
-    """Write a warning if the prefix and the file's names probably do not make the intended keys."""
-    if prefix and file.values and (problem := _find_odd_name(file, prefix)):
+def check_names(file: KeyFile, prefix: bytes, options: Options) -> None:
+    """Raise CommandError for a whole key in place of a name. Warn about names that can be either."""
+    if not (prefix and file.values):
+        return
+    has_slash = prefix.endswith(b"/")
+    starts = (prefix, file.prefix or prefix, b"/" if has_slash else prefix)
+    folder = prefix.strip(b"/") + b"/"
+    if whole := [name for name in file.values if name.startswith(starts)]:
+        result = f"{key_label(min(whole))} becomes {key_label(prefix + min(whole))}"
+        problem = (
+            f"names are put after the prefix, so {result}; this concerns {count_text(len(whole), 'name')}"
+        )
+        # The dump of a folder has names that begin with a slash if its keys have two in a row.
+        doubles = any(name.startswith(b"/") and name.startswith(file.prefix or b"") for name in whole)
+        is_slip = doubles and has_slash and file.prefix != b"/" and not file.is_nested
+        if is_slip and not options.is_set(ANY_PREFIX.name):
+            raise CommandError(f"{problem}. Change either, or pass --{ANY_PREFIX.name}", EXIT_BAD_ARGUMENTS)
         warn(problem)
+    elif all(name.startswith(folder) for name in file.values):
+        first = min(file.values)
+        warn(f"all names repeat the prefix, so {key_label(first)} becomes {key_label(prefix + first)}")
 
 
 def check_prune(plan: FilePlan, options: Options) -> None:
@@ -63,18 +73,3 @@ def check_prune(plan: FilePlan, options: Options) -> None:
 def warn(problem: str) -> None:
     """Write a warning to standard error."""
     sys.stderr.write(f"Warning: {problem}\n")
-
-
-def _find_odd_name(file: KeyFile, prefix: bytes) -> str | None:
-    def result(name: bytes) -> str:
-        return f"so {key_label(name)} becomes {key_label(prefix + name)}"
-
-    has_slash = prefix.endswith(b"/")
-    whole_key_starts = (prefix, file.prefix or prefix, b"/" if has_slash else prefix)
-    if whole := [name for name in file.values if name.startswith(whole_key_starts)]:
-        amount = count_text(len(whole), "name")
-        return f"names are put after the prefix, {result(min(whole))}; this concerns {amount}"
-    folder = prefix.strip(b"/") + b"/"
-    if all(name.startswith(folder) for name in file.values):
-        return f"all names repeat the prefix, {result(min(file.values))}"
-    return None

@@ -54,7 +54,8 @@ class ApplyReport(PlanReport):
         if self.plan.equal:
             yield f"Equal: {count_text(self.plan.equal, 'key')}."
         if skipped := len(self.plan.target.file.skipped):
-            yield f"Skipped, because of {self.plan.target.file.skip_reason}: {count_text(skipped, 'key')}."
+            reason = "a hidden name" if self.plan.target.file.skips_hidden_names else "a lease in the export"
+            yield f"Skipped, because of {reason}: {count_text(skipped, 'key')}."
 
     def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:
         return {

@@ -14,7 +14,7 @@ from etcdpy.commands.ctl.files.key_file import (
     read_key_file,
     syntax_of,
 )
-from etcdpy.commands.ctl.files.prefixes import check_new_prefix, warn, warn_about_destination
+from etcdpy.commands.ctl.files.prefixes import check_names, check_new_prefix, warn
 from etcdpy.commands.ctl.files.source import STANDARD_INPUT, source_name
 from etcdpy.foundation.text_input import FileError, text_bytes
 from etcdpy.operations.invocation.errors import (
@@ -66,7 +66,7 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
     check_new_prefix(file.prefix, prefix, file.values, options)
     for problem in file.warnings:
         warn(problem)
-    warn_about_destination(file, prefix)
+    check_names(file, prefix, options)
     return FileTarget(prefix, file, prunes, only_creates)
 
 

@@ -69,7 +69,7 @@ def _add_undo_commands(past: History, cluster: ClusterChanges, found: Findings, 
         )
         return
     if author is not None and author.is_revocation:
-        found.notes.append("`rollback` skips keys that had a lease.")
+        found.notes.append("`rollback` cannot restore keys that had a lease.")
     target = Target(revision - 1, found.timeline if needs_archive else "")
     found.revert_command = revert_command(past, revision, revision, *archive_flags(options, target.timeline))
     if (unchanged_since := _find_baseline(past, cluster, found)) is not None:

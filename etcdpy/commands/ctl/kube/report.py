@@ -6,6 +6,7 @@ from typing import Final
 
 from etcdpy.commands.commandline.table import columns_text
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan
+from etcdpy.commands.ctl.changes.problems import Problem
 from etcdpy.commands.ctl.changes.report import PlanReport, count_text
 from etcdpy.commands.ctl.changes.suggestions import source_flags
 from etcdpy.commands.ctl.history.cluster import UNCONFIRMED
@@ -29,6 +30,7 @@ _SENSITIVE: Final = {
     *(kind.resource for kind in BUILT_IN.values() if kind.group in _SENSITIVE_GROUPS),
 }
 _REPEATED_FLAGS: Final = (
+    "allow-missing-objects",
     "allow-other-cluster",
     "allow-unreadable",
     "controller-manager-stopped",
@@ -70,16 +72,29 @@ class UndeleteReport(PlanReport):
         if modified := self.plan.count(KeyState.MODIFIED):
             text = f"others have created or deleted {count_text(modified, 'object')} meanwhile"
             return CommandError(f"{text}; pause the operators. {self.incomplete}. {self.resume_advice}")
-        if failures := [omission for omission in self._decision.left_out if omission.is_failure]:
-            first = (
-                f"{'' if len(failures) == 1 else 'such as '}{failures[0].subject.place}: {failures[0].text}"
-            )
-            return CommandError(f"left out {count_text(len(failures), 'object')}, {printable(first)}")
+        if self.find_omissions():
+            return CommandError(self._describe_missing())
         if self._past.needs_second_run and self._decision.create:
             return CommandError("some dependents need the second run that the warning describes")
-        if UNCONFIRMED in self._past.notes:
-            return CommandError("objects may be missing; ask a member of etcdpy, or of etcd 3.5.13 or later")
         return None
+
+    def find_omissions(self) -> list[Problem]:
+        text = self._describe_missing()
+        if not text or self.history.client.options.is_set("allow-missing-objects"):
+            return []
+        return [Problem("missing", f"{text}. --allow-missing-objects writes the others anyway")]
+
+    def _describe_missing(self) -> str:
+        if failures := [omission for omission in self._decision.left_out if omission.is_failure]:
+            first = printable(f"{failures[0].subject.place}: {failures[0].text}")
+            return f"cannot bring back {count_text(len(failures), 'object')}, such as {first}"
+        if UNCONFIRMED in self._past.notes:
+            return "objects may be missing; ask a member of etcdpy, or of etcd 3.5.13 or later"
+        # The second run names its moment, at which the container is terminating.
+        is_chosen = self._past.needs_second_run or "deleted-at" in self.history.client.options.given
+        if self._past.is_partial and self._decision.create and not is_chosen:
+            return "dependents may be missing, as the warning describes"
+        return ""
 
     def result_lines(self, revisions: Collection[int]) -> Iterator[str]:
         restored = self.plan.count(KeyState.RESTORED)
@@ -88,7 +103,8 @@ class UndeleteReport(PlanReport):
         where = f", up to revision {max(revisions)}" if revisions else ""
         yield f"{self.done}: {share}{count_text(planned, 'object')}{where}."
         if self.needs_stop and restored == planned:
-            when = "When you have dealt with what was left out," if self.find_conflict() else "Now"
+            is_open = self.find_conflict() or self._describe_missing()
+            when = "When you have dealt with what was left out," if is_open else "Now"
             if self._past.needs_second_run:
                 when = "After the second run that the warning asks for,"
             yield f"{when} start the controller manager on each node, and then the operators. With kubeadm:"
@@ -131,7 +147,7 @@ class UndeleteReport(PlanReport):
                 "an overwritten object needs `rollback --revert`."
             )
         yield f"Objects that were deleted separately are not covered. To list them:\n  {self._list_command}"
-        if self._is_read_only or not decision.create:  # otherwise they follow the result
+        if self._is_read_only or self.problems or not decision.create:  # otherwise they follow the result
             yield from map(str, decision.remedies)
 
     def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:

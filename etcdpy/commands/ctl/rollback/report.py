@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import ClassVar
 
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan
+from etcdpy.commands.ctl.changes.problems import Problem
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
 from etcdpy.commands.ctl.changes.suggestions import cluster_command, source_flags
 from etcdpy.commands.ctl.rollback.request import Target, repeated_flags
@@ -32,19 +33,28 @@ class RollbackReport(PlanReport):
         self._hints = history.selection.prefix_hints(has_findings=not plan.is_empty())
 
     def find_conflict(self) -> CommandError | None:
-        causes = []
-        if modified := self.plan.count(KeyState.MODIFIED):
-            flags = (f"--to-rev={self.target.revision}", *source_flags(self.history.client.options, ""))
-            causes.append(
-                f"{count_text(modified, 'key')} cannot be reverted, because of a conflict with a later "
-                f"change. `history KEY --diff` shows it, and `rollback KEY {' '.join(flags)}` overwrites it"
-            )
-        if leased := self.plan.count(KeyState.LEASED):
-            key = key_label(next(self.plan.keys(KeyState.LEASED)))
-            causes.append(
-                f"{count_text(leased, 'key')} cannot be reverted, because of a lease, such as {key}"
-            )
+        causes = [problem.text for problem in self._find_skips()]
         return CommandError("\n".join(causes)) if causes else None
+
+    def find_omissions(self) -> Iterator[Problem]:
+        # Without --revert, a key is only modified by a write during the run, or after --unchanged-since.
+        is_revert = "revert" in self.history.client.options.given
+        return (problem for problem in self._find_skips() if is_revert or problem.kind == "leased")
+
+    def _find_skips(self) -> Iterator[Problem]:
+        options = self.history.client.options
+        if (modified := self.plan.count(KeyState.MODIFIED)) and not options.is_set("skip-modified"):
+            flags = (f"--to-rev={self.target.revision}", *source_flags(options, ""))
+            yield Problem(
+                "modified",
+                f"{count_text(modified, 'key')} cannot be reverted, because of a conflict with a later "
+                f"change. `history KEY --diff` shows it, `rollback KEY {' '.join(flags)}` overwrites it, "
+                "and --skip-modified leaves such keys alone",
+            )
+        if (leased := self.plan.count(KeyState.LEASED)) and not options.is_set("skip-leased"):
+            key = key_label(next(self.plan.keys(KeyState.LEASED)))
+            text = f"{count_text(leased, 'key')} cannot be reverted, because of a lease, such as {key}"
+            yield Problem("leased", f"{text}; --skip-leased leaves such keys alone")
 
     def _undo_lines(self) -> list[str]:
         # An unfinished rollback prints only the command that resumes it. The two are easy to confuse.

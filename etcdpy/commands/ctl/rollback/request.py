@@ -100,7 +100,8 @@ def continuing_command(options: Options, selection: Selection, target: Target, b
 def repeated_flags(options: Options, target: Target) -> list[str]:
     """Return the flags that a resuming command takes over."""
     # `history` has none of these flags.
-    names = ("allow-any-prefix", "allow-other-cluster", "discard-moved", "skip-space-check", "yes")
+    losses = ("discard-moved", "skip-leased", "skip-modified")
+    names = ("allow-any-prefix", "allow-other-cluster", *losses, "skip-space-check", "yes")
     return [
         *source_flags(options, target.timeline),
         *(f"--{name}" for name in names if options.values.get(name)),

@@ -22,14 +22,15 @@ from etcdpy.commands.ctl.changes.steps import (
     write_plan,
 )
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
-from etcdpy.commands.ctl.files.prefixes import check_new_prefix, warn, warn_about_open_end
+from etcdpy.commands.ctl.files.prefixes import check_new_prefix, warn
+from etcdpy.commands.ctl.flags import ANY_PREFIX
 from etcdpy.commands.ctl.rollback.request import check_problems
 from etcdpy.commands.ctl.transfer.comparison import plan_transfer, plan_undo, was_moved
 from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
 from etcdpy.commands.ctl.transfer.report import TransferReport, UndoReport
 from etcdpy.commands.ctl.transfer.writer import TransferWriter
 from etcdpy.foundation.text_input import text_bytes
-from etcdpy.operations.invocation.errors import CommandError, check_argument_count
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.operations.invocation.options import Options
@@ -147,18 +148,16 @@ def _check_missing_source(history: History, plan: TransferPlan, baseline: int) -
 
 
 def _check_plan(plan: TransferPlan, options: Options) -> None:
-    """Warn about probable slips. Raise CommandError for a lease, or a loss of other keys."""
+    """Raise CommandError for a probable slip, a lease, or a loss of other keys."""
     source, destination = plan.transfer.direction
-    if source.is_prefix and plan.transfer.is_move:
+    if source.is_prefix:
         sources = (source.key + key.removeprefix(destination.key) for key in plan.keys(KeyState.PENDING))
         check_prefix_end(source.key, sources, options)
-    elif source.is_prefix:
-        warn_about_open_end(source.key)
-    if source.is_prefix:
         check_new_prefix(source.key, destination.key, [b"NAME"], options)
-    elif source.key.endswith(b"/") != destination.key.endswith(b"/"):
+    elif source.key.endswith(b"/") != destination.key.endswith(b"/") and not options.is_set(ANY_PREFIX.name):
         result = f"{key_label(source.key)} becomes {key_label(destination.key)}"
-        warn(f"only one of the two arguments ends with /, so {result}")
+        problem = f"only one of the two arguments ends with /, so {result}; name whole keys"
+        raise CommandError(f"{problem}, or pass --{ANY_PREFIX.name}", EXIT_BAD_ARGUMENTS)
     if (lock := next(plan.keys(KeyState.LOCK), None)) and not options.is_set("skip-leased"):
         route = f"{key_label(source.key + lock.removeprefix(destination.key))} -> {key_label(lock)}"
         raise CommandError(

@@ -27,8 +27,8 @@ class KeyFile:
         values: the values by name. A name is a key without the prefix.
         empty_name_line: the line of the key that equals the prefix, or 0 if there is none.
         skipped: the names that the input has, but that are neither written nor pruned.
-        skip_reason: completes "Skipped, because of".
         skips_hidden_names: whether the format cannot have a name with a part that begins with a dot.
+        with_metadata: the names that have Consul's flags, a namespace or a partition.
         lists: for each list of a tree, the start of its names, such as `db/hosts/`.
         empty_names: the names that a tree sets to null, or to an empty map or list.
         is_nested: whether the file is a tree.
@@ -38,8 +38,8 @@ class KeyFile:
     values: dict[bytes, bytes] = field(default_factory=dict)
     empty_name_line: int = 0
     skipped: set[bytes] = field(default_factory=set)
-    skip_reason: str = ""
     skips_hidden_names: bool = False
+    with_metadata: list[bytes] = field(default_factory=list)
     lists: set[bytes] = field(default_factory=set)
     empty_names: set[bytes] = field(default_factory=set)
     is_nested: bool = False

@@ -19,7 +19,7 @@ _CONSUL_FIELDS: Final = ("key", "value", "flags", "namespace", "partition")
 def parse_etcdctl(text: str, show_line: Callable[[int], None]) -> KeyFile:
     """Parse a range response. etcdctl omits each field that is empty or zero. Raises FileError."""
     tokens = _export_tokens(text, "{", "etcdctl get -w json")
-    file = KeyFile(prefix=b"", skip_reason="a lease in the export")
+    file = KeyFile(prefix=b"")
     totals: dict[str, Token] = {}
     for field, start in _fields(tokens, next(tokens), _RESPONSE_FIELDS):
         if field == "header":
@@ -46,22 +46,17 @@ def parse_consul(text: str, show_line: Callable[[int], None]) -> KeyFile:
     """Parse a list of entries, whose keys are text and whose values are base64. Raises FileError."""
     tokens = _export_tokens(text, "[", "consul kv export")
     file = KeyFile(prefix=b"")
-    flagged = 0
-    scoped: list[bytes] = []
     for pair in _pairs(tokens, next(tokens), _CONSUL_FIELDS):
         line = pair["key"].line
         if "value" not in pair:
             raise FileError(line, "the field value is missing")
         file.add(line, token_bytes(pair["key"]), base64_bytes(pair["value"]))
-        flagged += _number(pair, "flags") != 0
-        if any(pair[field].text not in ("", "default") for field in pair.keys() & {"namespace", "partition"}):
-            scoped.append(token_bytes(pair["key"]))
+        scopes = {pair[field].text for field in pair.keys() & {"namespace", "partition"}}
+        if _number(pair, "flags") or scopes - {"", "default"}:
+            file.with_metadata.append(token_bytes(pair["key"]))
         show_line(line)
     next(tokens, None)  # raises an error for whatever follows the list
     _check_has_value(file, "")
-    if flagged:
-        file.warnings.append(f"etcd has no flags, so those of {count_text(flagged, 'key')} are not stored")
-    file.warn_about("etcd has no namespaces or partitions, so these keys lose theirs", scoped)
     return file
 
 

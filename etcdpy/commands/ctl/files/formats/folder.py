@@ -38,7 +38,7 @@ class _Reader:
     """Collects the files below `root`. All paths that its methods receive as folders are free of links."""
 
     def __init__(self, root: Path) -> None:
-        self.file = KeyFile(skip_reason="a hidden name", skips_hidden_names=True)
+        self.file = KeyFile(skips_hidden_names=True)
         self.empty_folders: list[bytes] = []
         self._root = root
         self._limit = SizeLimit("the names and the files of a folder", FILE_BYTES_MAX)
