@@ -268,7 +268,7 @@ def test_a_snapshot_is_read_from_a_pipe(cluster, tmp_path):
     piped = (tmp_path / "file").read_bytes()
     assert "ETCDCTL_PASSWORD" in roll_back(server, "/piped/", "-", "-y", "--user=a", piped=piped, code=128)
     span = ("kube", "undelete", f"--endpoints={server.endpoint}", "--revisions=2", "--from-snapshot=-")
-    assert "save the pipe to a file" in run_ctl(*span, piped=piped, code=128)
+    assert "needs a regular file" in run_ctl(*span, piped=piped, code=128)
     roll_back(server, "/piped/", "-", "-y", piped=piped)
     assert values(client, "/piped/") == {"a": b"saved"}
 

@@ -34,7 +34,7 @@ def test_all_spaces_of_go_are_trimmed_and_separate_fields(letter):
 @pytest.mark.parametrize("letter", NOT_SPACES, ids=ascii)
 def test_other_characters_are_kept(letter, monkeypatch):
     monkeypatch.setattr(sys, "stdin", io.StringIO(f"del a{letter}\n{letter}\n\n"))
-    assert list(txn._read_block()) == [f"del a{letter}", letter]
+    assert list(txn._read_block(txn.read_lines())) == [f"del a{letter}", letter]
     assert split_words(f"watch {letter}") == ["watch", letter]
     with pytest.raises(CommandError, match="malformed comparison"):
         txn.parse_compare(f'value("k"){letter}= "v"')

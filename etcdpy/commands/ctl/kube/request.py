@@ -11,6 +11,7 @@ from etcdpy.commands.ctl.from_snapshot import has_snapshot, snapshot_path
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN, Kind, find_kinds
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place
 from etcdpy.commands.ctl.rollback.request import archive_problems, check_problems
+from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 lazy from etcdpy.commands.ctl.kube.live import Registry
@@ -48,11 +49,11 @@ def parse_revisions(arguments: Sequence[str], options: Options) -> Span:
     """Check the command line of `undelete --revisions`. Raises CommandError."""
     found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", options.text("revisions").strip())
     span = Span(int(found[1]), int(found[2] or found[1])) if found else Span(0, 0)
-    is_piped = has_snapshot(options) and snapshot_path(options).is_fifo()
+    is_piped = has_snapshot(options) and is_present(path := snapshot_path(options)) and not is_file(path)
     problems = (
         (bool(arguments), "--revisions takes no KIND/NAME; -n selects a namespace"),
         ("deleted-at" in options.given, "--revisions and --deleted-at cannot be set at the same time"),
-        (is_piped, "--revisions reads the snapshot twice; save the pipe to a file"),
+        (is_piped, "--revisions reads the snapshot twice, so it needs a regular file"),
         (not (span.first and span.last), "--revisions must be FIRST-LAST, such as 17-20; see `kube deleted`"),
         (span.first > span.last, f"the span is reversed; write --revisions={span.last}-{span.first}"),
     )
