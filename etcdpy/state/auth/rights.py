@@ -26,8 +26,13 @@ def rights_of(role: Role) -> tuple[tuple[tuple[bytes, RangeEnd], ...], ...]:
     Releases of etcd differ in how they order permissions, and thus in which ones a grant replaces. Early ones
     also store invalid ranges, which the other members of their cluster reject.
     """
-    valid = ([keys for keys in ranges if is_valid_range(*keys)] for ranges in ranges_of(role))
-    return tuple(KeyRanges(ranges).intervals() for ranges in valid)
+    reads, writes = ranges_of(role)
+    readable = _merged(reads)
+    return readable, readable if writes == reads else _merged(writes)
+
+
+def _merged(ranges: list[tuple[bytes, bytes]]) -> tuple[tuple[bytes, RangeEnd], ...]:
+    return KeyRanges([keys for keys in ranges if is_valid_range(*keys)]).intervals()
 
 
 def user_digest(user: User) -> int:
