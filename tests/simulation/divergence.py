@@ -364,6 +364,7 @@ class DivergenceOperator(Operator):
         obstacles = {process.machine.id: process.runtime.background.repair.obstacle for process in running}
         decisions = (UNEXPLAINED, UNDECIDED, NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER)
         waiting = {member_id for member_id, obstacle in obstacles.items() if obstacle in decisions}
+        waiting |= {machine.id for machine in self._differing() if _is_tied(machine)}
         voters = set(faulty.member.node.conf_state.voters)
         return 2 * len(voters - waiting - {faulty.machine.id}) <= len(voters)
 
@@ -395,6 +396,11 @@ class DivergenceOperator(Operator):
         for other in self._world.machines.values():
             if _accounts_and_leases(machine) != _accounts_and_leases(other):
                 raise Violation(f"{machine.name} has other accounts or leases than {other.name}")
+
+
+def _is_tied(machine: Machine) -> bool:
+    """Return whether a member reports a tie. One about accounts or leases comes without an obstacle."""
+    return machine.process is not None and bool(machine.process.runtime.background.comparison.standing.tie)
 
 
 def _accounts_and_leases(machine: Machine) -> list[object]:
