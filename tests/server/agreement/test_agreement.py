@@ -1,31 +1,37 @@
 """Members compare their data, and a wrong one is neither served nor copied. The clock is simulated."""
 
-import json
-from functools import partial
 from unittest.mock import patch
 
 import pytest
 
 from etcdpy.config.logs.logger import Logger
-from etcdpy.foundation.metrics import exposition
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.auth_pb2 import Permission, UserAddOptions
 from etcdpy.raft.messages import ConfChange, ConfChangeType
 from etcdpy.server.agreement import comparison
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.agreement.sum_scans import SumScans
-from etcdpy.server.base.comparison_messages import Answer, Question
 from etcdpy.server.base.errors import Outvoted, Undecided
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER, UNDECIDED, UNEXPLAINED
-from etcdpy.server.repair.scrubber import Scrubber
-from etcdpy.server.report import metrics
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
+from tests.server.agreement.scene import (
+    KEY,
+    LOST_CHANGES,
+    Scene,
+    act_as_etcd,
+    damage,
+    ids,
+    lose,
+    refusal,
+    scene_with_accounts,
+    store_wrongly,
+    tie,
+    without_own_comparisons,
+)
 from tests.server.repair.damaged_cluster import (
-    Cluster,
     damage_record,
     halt,
     lag,
@@ -33,86 +39,8 @@ from tests.server.repair.damaged_cluster import (
     records,
     value,
 )
-from tests.simulation import divergence
-from tests.simulation.database import Database
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
-
-KEY, OTHER_KEY = divergence.KEYS[:2]
-
-
-class Scene(Cluster):
-    """Three members that have compared their data. Only a disagreement starts their scrubbers."""
-
-    def __init__(self, **settings):
-        super().__init__(scrub_period_s=0, feature_gates="", **settings)
-        self.first_leader, self.wrong, self.right = self.roles
-        # The store checker must allow a copy of a database that once had a wrong record.
-        self.first_leader.world.has_divergence = True
-        for process in self.processes:
-            process.backend._digested = process.backend._digested - {Bucket.KEY}
-        self.put(self.first_leader, KEY, b"1")
-        self.run_for(3)
-
-    def write(self, *keys, at=None):
-        """Write keys in one Txn, through a member that is right."""
-        puts = [pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"new")) for key in keys]
-        self.propose(at or self.right, "txn", pb.TxnRequest(success=puts))
-
-    def go_wrong(self, process, fault, at=None):
-        """Make a member write something else than the others."""
-        database = process.machine.database
-        database.is_faulty = True
-        if fault == "hidden key":
-            process.backend.damage(Bucket.INDEX, KEY, None)
-        else:
-            divergence.skip_next_change(process)
-        self.write(*([OTHER_KEY, KEY] if fault == "skipped key" else [KEY]), at=at)
-        return database
-
-    def stop(self, process):
-        process.machine.crash()
-        self.processes.remove(process)
-
-    def start(self, process):
-        self.processes.append(process.machine.start())
-        return self.processes[-1]
-
-    def run_without_outage(self, condition, *serving):
-        """Run until a condition holds. Some members must serve all the time."""
-        self.run_until(lambda: condition() or any(map(refusal, serving)))
-        assert not any(map(refusal, serving))
-
-    def move_file_away(self, process):
-        self.stop(process)
-        process.machine.database = Database()
-        return self.start(process)
-
-    def await_agreement(self):
-        self.await_repair()
-        self.run_until(lambda: not any(damage(one).opponents for one in self.processes))
-
-
-def damage(process):
-    return process.member.state.damage
-
-
-def refusal(process):
-    error = process.api.guard.refusal
-    return error and type(error)
-
-
-def ids(*processes):
-    return sorted(process.machine.id for process in processes)
-
-
-def act_as_etcd(process):
-    """Make a member answer as if it did not know the route."""
-    return patch.object(process.peer_api, "compare", lambda _, done: done(404, b"404 page not found"))
-
-
-def without_own_comparisons(process):
-    return patch.object(process.peers.calls, "compare", lambda _id, _question, done: done(Answer()))
 
 
 @pytest.mark.release
@@ -161,18 +89,6 @@ def test_an_outvoted_leader_hands_over():
     scene.go_wrong(scene.first_leader, "skipped key")
     scene.run_until(lambda: scene.leader() not in (None, scene.first_leader))
     assert damage(scene.first_leader).is_outvoted
-
-
-def store_wrongly(scene, process):
-    """Change a record after a member has applied it, as bad memory would."""
-    put, process.machine.database.is_faulty = process.backend.put, True
-
-    def changing(bucket, key, data):
-        put(bucket, key, data.replace(b"new", b"bad") if bucket == Bucket.KEY else data)
-
-    with patch.object(process.backend, "put", changing):
-        scene.write(KEY)
-        scene.run_for(0.2)
 
 
 @pytest.mark.release
@@ -590,37 +506,6 @@ def test_an_idle_cluster_does_not_keep_asking_a_member_without_checksums():
 
 # Accounts and leases.
 
-NO_PASSWORD = UserAddOptions(no_password=True)
-READING = pb.AuthRoleGrantPermissionRequest(name="reader", perm=Permission(key=b"a"))
-WRITING = pb.AuthRoleGrantPermissionRequest(
-    name="reader", perm=Permission(key=b"a", permType=Permission.WRITE)
-)
-ACCOUNTS = [
-    ("auth_user_add", pb.AuthUserAddRequest(name="root", options=NO_PASSWORD)),
-    ("auth_user_grant_role", pb.AuthUserGrantRoleRequest(user="root", role="root")),
-    *divergence.PREPARATIONS,
-    ("auth_role_grant_permission", READING),
-]
-LOST_CHANGES = [
-    *divergence.CHANGES["lost account"],
-    *divergence.CHANGES["lost lease"],
-    ("auth_enable", pb.AuthEnableRequest()),
-    ("auth_role_grant_permission", WRITING),
-]
-
-
-def scene_with_accounts(**settings):
-    scene = Scene(**settings)
-    for change in ACCOUNTS:
-        scene.propose(scene.right, *change)
-    return scene
-
-
-def lose(scene, process, kind, request):
-    process.machine.database.is_faulty = True
-    divergence.lose_change(process, kind, request)
-    scene.propose(scene.right, kind, request)
-
 
 @pytest.mark.parametrize(("kind", "change"), LOST_CHANGES, ids=[kind for kind, _ in LOST_CHANGES])
 def test_a_member_that_has_lost_a_change_of_accounts_or_leases_is_outvoted(kind, change):
@@ -659,275 +544,3 @@ def test_a_member_with_equal_keys_does_not_vote_on_an_entry_that_it_lacks():
         scene.restart(behind)
         scene.run_for(comparison.VOTE_S_MAX + 5)
     assert (tie(wrong), tie(leader)) == ("users and roles", "users and roles")
-
-
-# Ties about accounts and leases.
-
-SHORT_LEASE = ("lease_grant", pb.LeaseGrantRequest(ID=1, TTL=20))
-LONG_LEASE = divergence.CHANGES["lost lease"][0]
-DELETE_DORA = ("auth_user_delete", pb.AuthUserDeleteRequest(name="dora"))
-
-
-def tie(process):
-    return process.runtime.background.comparison.standing.tie
-
-
-def tied_scene(change, role=1):
-    """Return a scene whose third member is down, and in which one of the others has lost a change."""
-    scene = scene_with_accounts()
-    scene.wrong, scene.right, scene.down = scene.roles[role], scene.roles[1 - role], scene.roles[2]
-    scene.stop(scene.down)
-    lose(scene, scene.wrong, *change)
-    scene.run_without_outage(lambda: all(map(tie, scene.processes)), *scene.processes)
-    return scene
-
-
-def serve_for(scene, seconds):
-    until = scene.clock.now + seconds
-    scene.run_without_outage(lambda: scene.clock.now > until, *scene.processes)
-
-
-def await_tie_about_keys(scene):
-    scene.run_until(lambda: [refusal(process) for process in scene.processes] == [Undecided] * 2)
-
-
-def test_a_tie_about_a_lease_stops_nobody_and_ends_when_the_lease_expires():
-    scene = tied_scene(SHORT_LEASE)
-    for process in scene.processes:
-        families = metrics._damage(process.member, process.runtime.background)
-        assert 'etcdpy_db_tie{subject="leases"} 1' in exposition(families)
-    both = scene.processes
-    scene.run_without_outage(lambda: not any(damage(process).opponents for process in both), *both)
-    assert not scene.right.member.state.lessor.lookup(1)
-    assert not any(map(tie, scene.processes))
-
-
-def test_leases_expire_although_the_leader_lacks_one_and_revoking_that_ends_the_tie():
-    scene = tied_scene(LONG_LEASE, role=0)
-    scene.propose(scene.right, "lease_grant", pb.LeaseGrantRequest(ID=1, TTL=3))
-    scene.propose(scene.right, "put", pb.PutRequest(key=b"lock", lease=1))
-    scene.run_without_outage(lambda: not scene.right.member.state.store.get(b"lock"), *scene.processes)
-    assert all(map(tie, scene.processes))
-    assert scene.wrong.member.is_leader, "no member is known to be healthier"
-    scene.propose(scene.right, "lease_revoke", pb.LeaseRevokeRequest(ID=LONG_LEASE[1].ID))
-    scene.run_without_outage(lambda: not any(map(tie, scene.processes)), *scene.processes)
-
-
-def test_a_tie_about_accounts_is_logged_once_survives_a_restart_and_is_broken_by_the_third_member():
-    with patch.object(Logger, "error") as error:
-        scene = tied_scene(DELETE_DORA)
-        serve_for(scene, 5)
-    logged = [call.kwargs["subject"] for call in error.call_args_list if "still serving" in call.args[0]]
-    assert logged == ["users and roles"] * 2
-    wrong = scene.restart(scene.wrong)
-    assert (tie(wrong), refusal(wrong)) == ("users and roles", None)
-    third = scene.start(scene.down)
-    scene.run_without_outage(lambda: refusal(wrong) is Outvoted and not tie(scene.right), scene.right, third)
-
-
-@pytest.mark.parametrize("fault", ["skipped key", "stored wrongly", "before a restart", "key of that lease"])
-def test_differing_keys_are_found_during_a_tie_about_a_lease(fault):
-    scene = tied_scene(SHORT_LEASE)
-    if fault == "stored wrongly":
-        store_wrongly(scene, scene.wrong)
-    elif fault == "key of that lease":
-        scene.propose(scene.right, "put", pb.PutRequest(key=b"lock", lease=1))
-    elif fault == "skipped key":
-        scene.go_wrong(scene.wrong, fault)
-    else:
-        with patch.object(comparison.Comparison, "tick"):
-            scene.go_wrong(scene.wrong, "skipped key")
-            scene.run_for(1)
-            scene.restart(scene.wrong)
-            scene.right = scene.restart(scene.right)
-    await_tie_about_keys(scene)
-    scene.run_for(25)
-    assert [tie(process) for process in scene.processes] == ["keys"] * 2
-    assert scene.right.member.state.lessor.lookup(1), "its owner could not renew it"
-
-
-def test_keys_come_first_if_a_lease_begins_to_differ_at_the_same_time():
-    scene = scene_with_accounts()
-    scene.run_for(2)
-    scene.stop(scene.first_leader)
-    scene.run_until(lambda: scene.leader() is not None)
-    with patch.object(comparison.Comparison, "tick"):
-        lose(scene, scene.wrong, *LONG_LEASE)
-        scene.run_for(0.5)
-        scene.go_wrong(scene.wrong, "skipped key")
-        scene.run_for(0.5)
-    await_tie_about_keys(scene)
-
-
-def test_members_serve_again_when_only_their_accounts_still_differ():
-    scene = tied_scene(DELETE_DORA)
-    scene.go_wrong(scene.wrong, "skipped key")
-    await_tie_about_keys(scene)
-    scene.propose(scene.right, "delete_range", pb.DeleteRangeRequest(key=KEY))
-    scene.write(b"later")
-    revision = scene.right.member.state.store.revision
-    scene.propose(scene.right, "compaction", pb.CompactionRequest(revision=revision))
-    scene.run_until(lambda: not any(map(refusal, scene.processes)))
-    assert [tie(process) for process in scene.processes] == ["users and roles"] * 2
-
-
-def restart_with_file_of_previous_release(scene, process):
-    path = layout(process.machine.config).snap_dir / DISAGREEMENT_NAME
-    fields = json.loads(process.machine.disk.read(path))
-    for difference in fields["differences"].values():
-        del difference["has_equal_keys"]
-    wal.replace_file(process.machine.disk, path, json.dumps(fields).encode())
-    return scene.restart(process)
-
-
-@pytest.mark.parametrize("do_keys_differ", [False, True])
-def test_a_tie_that_the_previous_release_has_stored_may_hide_differing_keys(do_keys_differ):
-    scene = tied_scene(LONG_LEASE)
-    with patch.object(comparison.Comparison, "tick"):
-        if do_keys_differ:
-            scene.go_wrong(scene.wrong, "skipped key")
-        scene.run_for(1)
-        for process in list(scene.processes):
-            assert refusal(restart_with_file_of_previous_release(scene, process)) is Undecided
-    scene.run_for(10)
-    expected = ("keys", Undecided) if do_keys_differ else ("leases", None)
-    assert [(tie(process), refusal(process)) for process in scene.processes] == [expected] * 2
-
-
-def test_a_member_of_etcd_that_has_confirmed_both_sides_decides_nothing_about_later_keys():
-    scene = scene_with_accounts()
-    third, scene.right = scene.right, scene.first_leader
-    sides = scene.others(third)
-    with act_as_etcd(third), without_own_comparisons(third):
-        scene.run_for(2)
-        lose(scene, scene.wrong, *DELETE_DORA)
-        scene.run_until(
-            lambda: all(damage(side).opponents and not damage(side).is_disputed for side in sides)
-        )
-    scene.stop(third)
-    scene.go_wrong(scene.wrong, "skipped key")
-    await_tie_about_keys(scene)
-
-
-def test_a_confirmed_member_keeps_serving_when_the_keys_of_the_outvoted_one_begin_to_differ():
-    scene = scene_with_accounts()
-    third, scene.right = scene.right, scene.first_leader
-    lose(scene, scene.wrong, *LONG_LEASE)
-    scene.run_until(lambda: refusal(scene.wrong) is Outvoted and damage(scene.right).opponents)
-    scene.run_until(lambda: not damage(scene.right).is_disputed)
-    scene.stop(third)
-    scene.propose(scene.right, "put", pb.PutRequest(key=b"lock", lease=LONG_LEASE[1].ID))
-    scene.run_for(5)
-    assert (refusal(scene.right), refusal(scene.wrong)) == (None, Outvoted)
-
-
-def test_members_agree_after_a_lease_with_keys_has_ended():
-    scene = Scene()
-    scene.propose(scene.right, *SHORT_LEASE)
-    scene.propose(scene.right, "put", pb.PutRequest(key=b"lock", lease=1))
-    scene.propose(scene.right, "lease_revoke", pb.LeaseRevokeRequest(ID=1))
-    scene.run_for(1)
-    for process in scene.processes:
-        trail = process.runtime.background.comparison.trail
-        assert trail.mark(trail.applied).leases == 0, "a member that restarts would have no lease"
-    scene.restart(scene.wrong)
-    scene.run_for(3)
-    assert not any(damage(process).opponents for process in scene.processes)
-
-
-def test_members_agree_if_they_store_equal_rights_in_different_permissions():
-    scene = scene_with_accounts()
-    wider = pb.AuthRoleGrantPermissionRequest(name="reader", perm=Permission(key=b"a", range_end=b"c"))
-    covered = pb.AuthRoleGrantPermissionRequest(name="reader", perm=Permission(key=b"b"))
-    scene.propose(scene.right, "auth_role_grant_permission", wider)
-    lose(scene, scene.wrong, "auth_role_grant_permission", covered)
-    scene.run_for(3)
-    assert not any(damage(process).opponents for process in scene.processes)
-
-
-@pytest.mark.parametrize("is_tied", [False, True])
-def test_records_that_a_compaction_of_etcd_has_left_behind_are_no_difference(is_tied):
-    scene = tied_scene(LONG_LEASE) if is_tied else Scene()
-    scene.write(KEY)
-    scene.propose(scene.right, "delete_range", pb.DeleteRangeRequest(key=KEY))
-    scene.write(b"later")
-    scene.run_for(1)
-    database = scene.wrong.machine.database
-    before = {bucket: dict(database.buckets[bucket]) for bucket in (Bucket.KEY, Bucket.SUMS)}
-    revision = scene.right.member.state.store.revision
-    scene.propose(scene.right, "compaction", pb.CompactionRequest(revision=revision))
-    scene.run_for(2)
-    database.is_faulty = True
-    removed = before[Bucket.KEY].keys() - database.buckets[Bucket.KEY].keys()
-    assert len(removed) > 2
-    scene.stop(scene.wrong)
-    for bucket, rows in before.items():
-        database.buckets[bucket].update({record: rows[record] for record in removed})
-    with patch.object(Scrubber, "hurry"):  # an import would have indexed the records
-        scene.start(scene.wrong)
-        serve_for(scene, 5)
-    assert {(bool(damage(process).opponents), tie(process)) for process in scene.processes} == {
-        (True, "leases") if is_tied else (False, "")
-    }
-
-
-def test_a_member_that_catches_up_on_accounts_and_leases_is_not_taken_for_a_wrong_one():
-    scene = scene_with_accounts()
-    leader, behind, _ = scene.roles
-    scene.is_held = lambda message: message.to == behind.machine.id and message.entries
-    with patch.object(Logger, "error") as error:
-        for change in (DELETE_DORA, LONG_LEASE, ("put", pb.PutRequest(key=KEY))):
-            scene.propose(leader, *change)
-            scene.run_for(2)
-        scene.is_held = lambda message: False
-        scene.await_agreement()
-        scene.run_for(2)
-    error.assert_not_called()
-
-
-# Beside the previous release.
-
-
-def answer_as_previous_release(process):
-    """Make a member send a digest of its accounts that no current member has."""
-    compare = process.peer_api.compare
-
-    def rewrite(done, status, body):
-        fields = json.loads(body)
-        digests = fields.pop("rights_and_leases")
-        done(status, json.dumps(fields | {"accounts_and_leases": digests and [7, digests[1]]}).encode())
-
-    return patch.object(
-        process.peer_api, "compare", lambda asked, done: compare(asked, partial(rewrite, done))
-    )
-
-
-def test_beside_the_previous_release_leases_are_compared_but_not_accounts():
-    scene = scene_with_accounts()
-    with answer_as_previous_release(scene.first_leader), answer_as_previous_release(scene.right):
-        wrong = scene.restart(scene.wrong)
-        scene.run_for(3)
-        assert not any(damage(process).opponents for process in scene.processes)
-        lose(scene, wrong, *LONG_LEASE)
-        scene.run_until(lambda: refusal(wrong) is Outvoted)
-
-
-def test_a_member_with_wrong_accounts_stays_outvoted_during_an_upgrade():
-    def read_by_previous_release(process, asker):
-        answers = []
-        report = asker.runtime.background.comparison.standing.own_report()
-        process.peer_api.compare(Question(report), lambda _, body: answers.append(json.loads(body)))
-        return answers[0].get("accounts_and_leases")
-
-    scene = scene_with_accounts()
-    leader, wrong, right = scene.roles
-    lose(scene, wrong, *DELETE_DORA)
-    scene.run_until(lambda: refusal(wrong) is Outvoted and damage(right).opponents)
-    scene.run_until(lambda: not damage(right).is_disputed)
-    assert read_by_previous_release(right, wrong)
-    assert not read_by_previous_release(right, leader)
-    assert not read_by_previous_release(wrong, right)
-    with answer_as_previous_release(leader), answer_as_previous_release(right):
-        wrong = restart_with_file_of_previous_release(scene, wrong)
-        scene.run_for(5)
-        assert refusal(wrong) is Outvoted
