@@ -81,6 +81,7 @@ def test_a_lost_response_is_an_unknown_result(console, etcd_client, then):
         (504, {"message": "The upstream server is timing out"}),
         (502, {"code": 502, "message": "Bad Gateway"}),
         (429, {"code": 8, "message": "etcdserver: mvcc: database space exceeded"}),
+        (500, {"code": 15, "message": "etcdserver: the txn was applied at revision 3"}),
     ],
 )
 def test_an_error_that_can_follow_a_write_is_an_unknown_result(console, etcd_client, status, body):

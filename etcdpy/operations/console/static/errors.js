@@ -17,7 +17,8 @@ const EARLY_REFUSAL = /^(?:etcdserver: (?:no leader|too many requests)|raft prop
 export const COMPACTED = "This revision is no longer available, because the history has been compacted. Choose a later one.";
 const NO_LEADER = "etcdserver: no leader";
 // As in etcd, the write that exceeds the quota may be applied, and gets the same error as those that are refused.
-const NO_SPACE = "etcdserver: mvcc: database space exceeded";
+// A member can also fail to build the response of a write that it has applied.
+const AFTER_WRITE = /^etcdserver: (?:mvcc: database space exceeded|the (?:request|txn) was applied)/;
 
 /** What to add to the messages that do not name their cause, by the start of the message. */
 const EXPLANATIONS = {
@@ -54,7 +55,7 @@ export class CallError extends Error {
 
   /** Whether the request has certainly had no effect. */
   get isRefusal() {
-    const isUncertain = UNCERTAIN_CODES.includes(this.code) || this.message.startsWith(NO_SPACE);
+    const isUncertain = UNCERTAIN_CODES.includes(this.code) || AFTER_WRITE.test(this.message);
     return !isUncertain || EARLY_REFUSAL.test(this.message);
   }
 }
