@@ -258,6 +258,7 @@ async def test_large_response_equals_small_one() -> None:
     assert response == expected
 
 
+@pytest.mark.patches
 @pytest.mark.usefixtures("transport")
 @run_async
 async def test_range_compares_use_the_state_at_their_start() -> None:

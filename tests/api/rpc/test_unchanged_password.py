@@ -15,7 +15,7 @@ from etcdpy.state.auth.errors import InvalidAuthToken
 from tests.api.rpc.fakes import RecordingCall
 from tests.server.three_members import ThreeMembers
 
-pytestmark = pytest.mark.land
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 class Accounts(ThreeMembers):
