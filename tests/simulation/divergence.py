@@ -14,6 +14,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission, UserAddOptions
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedPut, MessageTxn, ranges_read
+from etcdpy.server.agreement.comparison import INTERVAL_S
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.base.proposals import Result
 from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER, UNDECIDED, UNEXPLAINED
@@ -311,13 +312,15 @@ class DivergenceOperator(Operator):
         connected = {voter for voter in voters if faulty.peers.transport.active_since(voter) is not None}
         is_alone = connected == {other.id for other in right} and connected == set(damage.opponents)
         has_bad_records = any(other.database.originals for other in right)
-        # Both sides of a tie about accounts or leases serve. Two members that are right outvote the third.
-        may_serve = self._kind in CHANGES and len(right) < 2
-        if may_serve and damage.is_undecided:
+        # Both sides of a tie about accounts or leases serve. It ends when two members have counted a majority
+        # against the third, which learns that with its next question.
+        may_serve = self._kind in CHANGES and sum(_has_won(other, faulty.machine) for other in right) < 2
+        seconds_max = REFUSAL_S_MAX + (INTERVAL_S if self._kind in CHANGES else 0.0)
+        if self._kind in CHANGES and len(right) < 2 and damage.is_undecided:
             raise Violation(f"{faulty.machine.name} refuses its clients, although its keys are right")
         if is_alone and not has_bad_records and not may_serve and not faulty.api.guard.refusal:
             self._served_since = self._served_since or self._world.clock.now
-            if self._world.clock.now > self._served_since + REFUSAL_S_MAX:
+            if self._world.clock.now > self._served_since + seconds_max:
                 raise Violation(f"{faulty.machine.name} serves, although all its peers contradict it")
         else:
             self._served_since = 0.0
@@ -396,6 +399,12 @@ class DivergenceOperator(Operator):
         for other in self._world.machines.values():
             if _accounts_and_leases(machine) != _accounts_and_leases(other):
                 raise Violation(f"{machine.name} has other accounts or leases than {other.name}")
+
+
+def _has_won(machine: Machine, opponent: Machine) -> bool:
+    assert machine.process is not None, f"{machine.name} does not run"
+    difference = machine.process.runtime.background.comparison.standing.difference(opponent.id)
+    return difference is not None and difference.is_confirmed
 
 
 def _is_tied(machine: Machine) -> bool:
