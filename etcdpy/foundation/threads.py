@@ -6,7 +6,7 @@ from concurrent.futures import Future
 from functools import partial
 
 
-def start[T](work: Callable[..., T], *arguments: object) -> Future[T]:
+def start[T](work: Callable[..., T], *arguments: object, name: str = "etcdpy-work") -> Future[T]:
     """Call a function in a new thread. The future cannot be cancelled.
 
     Raises RuntimeError if no thread can start.
@@ -14,7 +14,7 @@ def start[T](work: Callable[..., T], *arguments: object) -> Future[T]:
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
     arguments = (future, partial(work, *arguments))
-    threading.Thread(target=complete, args=arguments, name="etcdpy-work", daemon=True).start()
+    threading.Thread(target=complete, args=arguments, name=name, daemon=True).start()
     return future
 
 
@@ -22,8 +22,9 @@ def complete[T](future: Future[T], work: Callable[[], T]) -> None:
     """Call a function, and pass its result or its exception to a future."""
     try:
         future.set_result(work())
-    except Exception as error:  # noqa: BLE001  # raised again by `result`
+    except BaseException as error:  # noqa: BLE001  # also the panic of a Rust library; `result` raises it
         future.set_exception(error)
+        del future  # the traceback refers to this frame, which would close a reference cycle
 
 
 def map_at_once[Item, T](work: Callable[[Item], T], items: Iterable[Item]) -> list[T]:

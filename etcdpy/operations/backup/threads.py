@@ -7,7 +7,10 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
 from typing import Final
+
+from etcdpy.foundation import threads
 
 # At 30 ms per request, this many concurrent reads fetch about 1,000 small files per second.
 AHEAD_FILES_MAX: Final = 32
@@ -79,10 +82,7 @@ class ReadAhead[T]:
 
     def _work(self) -> None:
         while (job := self._jobs.get()) is not None:
-            try:
-                job[1].set_result(self._read(job[0]))
-            except BaseException as error:  # noqa: BLE001 - raised in the thread that needs the result
-                job[1].set_exception(error)
+            threads.complete(job[1], partial(self._read, job[0]))
             del job  # an idle thread must not keep a result in memory
 
 
@@ -90,44 +90,37 @@ class Feeder:
     """Pushes pieces to a function that pulls from an iterator. The function runs in its own thread."""
 
     def __init__(self, consume: Callable[[Iterator[bytes]], object], name: str) -> None:
-        self._pieces: queue.Queue[bytes | None] = queue.Queue(maxsize=2)
-        self._error: BaseException | None = None
+        self._pieces: queue.Queue[bytes] = queue.Queue(maxsize=2)
         self._is_cancelled = False
-        self._is_ended = False
-        self._worker = threading.Thread(target=self._run, args=(consume,), name=name, daemon=True)
-        self._worker.start()
+        self._outcome = threads.start(self._run, consume, name=name)
 
     def write(self, data: bytes) -> None:
-        if self._error is not None:
-            raise self._error
-        self._pieces.put(data)
+        """Pass a piece to the function. Re-raises its exception."""
+        with suppress(queue.ShutDown):  # the function has ended
+            self._pieces.put(data)
+            return
+        self._outcome.result()
 
     def finish(self) -> None:
         """Signal the end of the input and wait for the function. Re-raises its exception."""
-        self._join()
-        if self._error is not None:
-            raise self._error
+        self._pieces.shutdown()
+        self._outcome.result()
 
     def close(self) -> None:
         """Cancel the function by raising EOFError from its input, and wait for it. Idempotent."""
         self._is_cancelled = True
-        self._join()
-
-    def _join(self) -> None:
-        if self._worker.is_alive():
-            self._pieces.put(None)
-            self._worker.join()
+        self._pieces.shutdown()
+        self._outcome.exception()
 
     def _input(self) -> Iterator[bytes]:
-        yield from iter(self._pieces.get, None)
-        self._is_ended = True
+        with suppress(queue.ShutDown):
+            while True:
+                yield self._pieces.get()
         if self._is_cancelled:
             raise EOFError("the input was cancelled")
 
     def _run(self, consume: Callable[[Iterator[bytes]], object]) -> None:
         try:
             consume(self._input())
-        except BaseException as error:  # noqa: BLE001 - raised in the writing thread
-            self._error = error
-        while not self._is_ended:  # drain the queue, so that the writing thread cannot block
-            self._is_ended = self._pieces.get() is None
+        finally:
+            self._pieces.shutdown(immediate=True)  # otherwise `write` would block on a full queue

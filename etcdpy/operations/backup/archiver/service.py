@@ -1,16 +1,14 @@
 """Connects the archiver to a real member: its settings, threads, free disk space and shutdown."""
 
 import asyncio
-import operator
-import threading
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import cast
 
-from etcdpy.api.callbacks import result_of
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation import threads
 from etcdpy.foundation.durations import duration_text
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.archiver.archiver import Archiver
@@ -23,7 +21,6 @@ from etcdpy.operations.backup.location import parse_url
 from etcdpy.operations.backup.object_store import PROFILE_IGNORED, is_profile_ignored
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto.sizes import human_bytes
-from etcdpy.server.base.platform import MemberLoop, Platform
 from etcdpy.server.space.thresholds import PLENTY_BYTES
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage.backend.volume import volume_of
@@ -31,6 +28,7 @@ from etcdpy.storage.wal import SEGMENT_BYTES, EntryUnavailable
 lazy from etcdpy.api.rpc.grpc.router import Method
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
+lazy from etcdpy.server.base.platform import MemberLoop, Platform
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.server.runtime import Runtime
 
@@ -112,14 +110,21 @@ class Backup:
 
 async def _read_in_thread[T](job: Callable[[], T]) -> T | Exception:
     """Return the result of a job, or its error. This also works before the member runs."""
-    loop = MemberLoop(asyncio.get_running_loop())
-    loop.attach(operator.call)
-    worker = DaemonWorker(loop)
-    outcome: tuple[T | None, Exception | None] = await result_of(
-        lambda done: worker.run(job, lambda found, error: done((found, error)))
-    )
-    found, error = outcome
+    try:
+        found, error = await asyncio.wrap_future(threads.start(_attempt, job, name="backup"))
+    except RuntimeError as no_thread:
+        return BackupError(str(no_thread))
     return error or cast("T", found)
+
+
+def _attempt[T](job: Callable[[], T]) -> tuple[T | None, Exception | None]:
+    """Return the result of a job, and its error."""
+    try:
+        return job(), None
+    except (BackupError, EntryUnavailable) as error:
+        return None, error
+    except BaseException as error:  # noqa: BLE001 - a backup must not end the member
+        return None, BackupError(repr(error))
 
 
 def open_archive(config: Config) -> Archive:
@@ -162,16 +167,8 @@ class DaemonWorker:
         self._loop = loop
 
     def run[T](self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
-        def run_job() -> None:
-            try:
-                self._loop.call_from_thread(partial(done, job(), None))
-            except (BackupError, EntryUnavailable) as error:
-                self._loop.call_from_thread(partial(done, None, error))
-            except BaseException as error:  # noqa: BLE001 - a backup must not end the member
-                self._loop.call_from_thread(partial(done, None, BackupError(repr(error))))
-
         try:
-            threading.Thread(target=run_job, name="backup", daemon=True).start()
+            threads.start(lambda: self._loop.call_from_thread(partial(done, *_attempt(job))), name="backup")
         except RuntimeError as error:
             self._loop.call_soon(partial(done, None, BackupError(str(error))))
 
