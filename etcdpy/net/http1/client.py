@@ -1,4 +1,9 @@
-"""An HTTP/1.1 client for requests to peers, with a connection pool, timeouts and streamed responses."""
+"""An HTTP/1.1 client for requests to peers, with a connection pool, timeouts and streamed responses.
+
+It is written by hand, on the parser that the server uses too. `http.client` blocks, and aiohttp added 230 ms
+to each start of a member. Raft's streams also need what such libraries do not offer: a callback that gets the
+bytes as they arrive, without a task switch for each message.
+"""
 
 import asyncio
 import ssl
