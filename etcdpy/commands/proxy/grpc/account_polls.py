@@ -20,7 +20,8 @@ from etcdpy.client.watch.stream import Stage
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.rpcs import UnaryRpc
 lazy from etcdpy.client.transport.caller import Caller
-lazy from etcdpy.commands.proxy.grpc.watches import JoinedWatches, Watcher
+lazy from etcdpy.commands.proxy.grpc.client_watches import ClientWatch
+lazy from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 
 POLL_S: Final = 1.0
 # etcd logs each refused AuthStatus. So after a refusal, this many polls pass before the next attempt.
@@ -78,7 +79,7 @@ class AccountPolls:
         for start in range(0, len(watchers), CONCURRENT_CHECKS_MAX):
             await asyncio.gather(*map(self._check, watchers[start : start + CONCURRENT_CHECKS_MAX]))
 
-    async def _check(self, watcher: Watcher) -> None:
+    async def _check(self, watcher: ClientWatch) -> None:
         """End a watch if the cluster would refuse to create it now. Raises EtcdError."""
         key, range_end, *_ = watcher.selection
         stream = watcher.choose_stream()

@@ -292,15 +292,19 @@ class ClientWatches:
 
 
 class ClientWatch:
-    """One watch of a client. Implements `watches.Watcher`.
+    """One watch of a client, to which `JoinedWatches` delivers.
 
     Attributes:
+        selection: the events that the client wants.
+        next_revision: the first revision that the client has not received; 0 to start from now.
         header: the header of the latest response. All events up to its revision have been sent.
         reported_revision: that of the last answer to a progress request while the watch was open.
         is_accepted: whether the cluster has created the watch.
         is_open: whether the client knows the watch, and more events can follow. A closed watch keeps its ID
             until the client cancels it.
         error: the reason why the cluster has rejected or ended the watch.
+        awaits_progress: whether the client has requested progress, and the watch has not reported it yet.
+        is_progress_due: whether that request has also been sent to the cluster.
     """
 
     def __init__(self, watches: ClientWatches, request: pb.WatchCreateRequest) -> None:
@@ -370,7 +374,7 @@ class ClientWatch:
         return True
 
     def progress_requested(self) -> None:
-        """Let the next progress notification answer the client's request."""
+        """Let the next notification answer the client's request, which was just sent to the cluster."""
         self.is_progress_due = self.awaits_progress
 
     def may_report(self, revision: int) -> bool:
@@ -378,7 +382,10 @@ class ClientWatch:
         return revision + 1 >= self._request.start_revision
 
     def progress(self, header: pb.ResponseHeader, *, is_periodic: bool) -> None:
-        """Record the watch's progress, and pass on a periodic notification if the client wants those."""
+        """Record that all events up to the header's revision were delivered.
+
+        A periodic notification is passed on if the client wants those. Any other answers a progress request.
+        """
         if not self.is_open or header.revision < self.header.revision:
             return  # the client does not know the watch yet, or the shared cluster watch lags behind it
         self.header = header

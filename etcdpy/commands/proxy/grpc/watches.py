@@ -19,7 +19,7 @@ But a client that has got the answer would resume after it. So a compaction up t
 """
 
 from collections.abc import Hashable, Iterable
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from etcdpy.client.errors import Closed, CompactedError, EtcdError
 from etcdpy.commands.proxy.grpc.account_polls import AccountPolls
@@ -27,7 +27,7 @@ from etcdpy.commands.proxy.grpc.cluster_stream import UNCHECKED
 from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.watch.stream import ReceivedBatch
-lazy from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
+lazy from etcdpy.commands.proxy.grpc.client_watches import ClientWatch
 lazy from etcdpy.commands.proxy.grpc.namespace import Namespace
 
 
@@ -38,47 +38,6 @@ class Selection(NamedTuple):
     range_end: bytes
     prev_kv: bool
     filters: frozenset[pb.WatchCreateRequest.FilterType]
-
-
-class Watcher(Protocol):
-    """The interface of a client's watch, as used by `JoinedWatches`.
-
-    Attributes:
-        selection: the events that the client wants.
-        next_revision: the first revision that the client has not received; 0 to start from now.
-        reported_revision: that of the last answer to a progress request that the client has received.
-        awaits_progress: whether the client has requested progress, and the watch has not reported it yet.
-        is_progress_due: whether that request has also been sent to the cluster.
-    """
-
-    selection: Selection
-    next_revision: int
-    reported_revision: int
-    awaits_progress: bool
-    is_progress_due: bool
-
-    def choose_stream(self) -> ClusterStream:
-        """Return the stream for a new cluster watch with the client's token."""
-        ...
-
-    def created(self, header: pb.ResponseHeader) -> None:
-        """Called when the cluster has created the watch."""
-
-    def deliver(self, header: pb.ResponseHeader, events: EncodedEvents) -> bool:
-        """Send events to the client. Return False if the client is too slow to stay on the shared watch."""
-        ...
-
-    def progress_requested(self) -> None:
-        """Called when the progress request for this watch is sent to the cluster."""
-
-    def progress(self, header: pb.ResponseHeader, *, is_periodic: bool) -> None:
-        """Called when all events up to the header's revision have been delivered.
-
-        `is_periodic` is false for the answer to a progress request.
-        """
-
-    def ended(self, error: EtcdError) -> None:
-        """Called when the cluster has rejected or ended the watch."""
 
 
 class ClusterWatch:
@@ -93,7 +52,7 @@ class ClusterWatch:
         next_revision: the first revision not yet delivered; 0 until the cluster has created the watch.
     """
 
-    def __init__(self, watches: JoinedWatches, first: Watcher) -> None:
+    def __init__(self, watches: JoinedWatches, first: ClientWatch) -> None:
         selection = first.selection
         self.selection = selection
         self.audience: Hashable = None
@@ -210,7 +169,7 @@ class JoinedWatches:
     def __init__(self, namespace: Namespace) -> None:
         self.namespace = namespace
         self._joinable: dict[tuple[Selection, Hashable], dict[ClusterWatch, None]] = {}
-        self._by_watcher: dict[Watcher, ClusterWatch] = {}
+        self._by_watcher: dict[ClientWatch, ClusterWatch] = {}
         self.coalesced_events = 0
         self._unchecked_watches = 0
         self._polls = AccountPolls(self)
@@ -225,11 +184,11 @@ class JoinedWatches:
         """Whether any watch is on a member that never checks its permission again."""
         return self._unchecked_watches > 0
 
-    def unchecked_watchers(self) -> list[Watcher]:
+    def unchecked_watchers(self) -> list[ClientWatch]:
         """Return the watchers on such members, and those whose member has not answered yet."""
         return [watcher for watcher, watch in self._by_watcher.items() if watch.audience in (UNCHECKED, None)]
 
-    def add(self, watcher: Watcher) -> None:
+    def add(self, watcher: ClientWatch) -> None:
         """Start delivering events to a watcher, from its `next_revision`."""
         watch = ClusterWatch(self, watcher)
         self._register(watch)
@@ -237,7 +196,7 @@ class JoinedWatches:
         if watcher.awaits_progress:
             watch.request_progress()
 
-    def remove(self, watcher: Watcher) -> None:
+    def remove(self, watcher: ClientWatch) -> None:
         """Stop delivering events to a watcher."""
         watch = self._by_watcher.pop(watcher, None)
         if watch is not None:
@@ -245,7 +204,7 @@ class JoinedWatches:
             if not watch.watchers:
                 self._forget(watch)
 
-    def refuse(self, watcher: Watcher, error: EtcdError) -> None:
+    def refuse(self, watcher: ClientWatch, error: EtcdError) -> None:
         """End a watcher that has lost its permission, unless it has been removed."""
         if watcher in self._by_watcher:
             self.remove(watcher)
@@ -304,7 +263,7 @@ class JoinedWatches:
             else:
                 self.add(watcher)
 
-    def request_progress(self, watchers: Iterable[Watcher], *, is_urgent: bool = True) -> None:
+    def request_progress(self, watchers: Iterable[ClientWatch], *, is_urgent: bool = True) -> None:
         """Request a progress notification from the cluster for the given watchers."""
         for watcher in watchers:
             if watcher in self._by_watcher:
