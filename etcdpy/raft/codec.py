@@ -151,10 +151,6 @@ def decode_message(data: bytes) -> Message:
     return message
 
 
-def decode_snapshot(data: bytes) -> Snapshot:
-    return snapshot_from_pb(_parse(raft_pb2.Snapshot.FromString, data))
-
-
 def decode_conf_change(data: bytes) -> ConfChange:
     parsed = _parse(raft_pb2.ConfChange.FromString, data)
     _refuse_unknown(parsed, 2)

@@ -342,7 +342,7 @@ class RawNode:
         """Whether the leader tries sending compacted entries before it falls back to a snapshot."""
         return self._core.config.has_compacted_entries
 
-    def create_snapshot(self, index: int, conf_state: ConfState, data: bytes = b"") -> Snapshot:
+    def create_snapshot(self, index: int, conf_state: ConfState) -> Snapshot:
         """Register a snapshot of the state up to `index`, for followers that need compacted entries."""
         core = self._core
         if index <= core.snapshot.index:
@@ -350,7 +350,7 @@ class RawNode:
         term = core.log.term_at(index)
         assert index <= core.log.applied, (index, core.log.applied)
         assert term is not None, (index, core.log.first_index, core.log.last_index)
-        core.snapshot = Snapshot(index, term, conf_state, data)
+        core.snapshot = Snapshot(index, term, conf_state)
         return core.snapshot
 
     def compact(self, index: int) -> None:

@@ -20,7 +20,6 @@ lazy from etcdpy.client import AsyncClient, Client
 
 __all__ = ["Cluster", "ClusterMember", "Etcd", "MemberFailed", "NoLeaderFound", "Servers"]
 
-HOST: Final = "127.0.0.1"
 # Half of etcd's default timeouts. A tenth of the defaults would cause spurious elections on a busy machine,
 # and the full defaults would slow down tests that wait for leases or elections.
 TIMES: Final = ("--heartbeat-interval=50", "--election-timeout=500")

@@ -11,6 +11,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.storage.bolt import BoltFile
+from tests.storage.bolt.status import check_whole
 from tests.support.client import Client
 from tests.support.programs import OLD_CASE, built_kind, built_programs
 from tests.support.server import Server
@@ -79,6 +80,6 @@ def test_a_snapshot_needs_no_room_on_the_volume(tmp_path):
         with Writers(1, lambda: [server.endpoint]) as writers:
             eventually(lambda: writers.acknowledged)
             file = BoltFile(client.snapshot())
-        file.check()
+        check_whole(file)
         assert file.size_bytes > 20_000_000
         assert not client.call(pb.AlarmRequest()).alarms

@@ -124,7 +124,7 @@ def test_states_snapshots_and_changes_survive_encoding_and_decoding(
 ) -> None:
     parsed = raft_pb2.HardState.FromString(codec.encode_hard_state(state))
     assert HardState(parsed.term, parsed.vote, parsed.commit) == state
-    assert codec.decode_snapshot(codec.encode_snapshot(snapshot)) == snapshot
+    assert codec.snapshot_from_pb(raft_pb2.Snapshot.FromString(codec.encode_snapshot(snapshot))) == snapshot
     assert codec.decode_conf_change(codec.encode_conf_change(change)) == change
 
 
@@ -195,7 +195,6 @@ def test_protobuf_decodes_our_messages(message: Message) -> None:
 DECODERS = (
     codec.decode_entry,
     codec.decode_message,
-    codec.decode_snapshot,
     codec.decode_conf_change,
 )
 
@@ -301,7 +300,7 @@ def test_an_entry_of_joint_consensus_is_refused(kind):
 def test_a_joint_configuration_is_refused(fields):
     snapshot = raft_pb2.Snapshot(metadata={"index": 5, "term": 1, "conf_state": {"voters": [1], **fields}})
     with pytest.raises(MalformedMessage, match="joint configuration"):
-        codec.decode_snapshot(snapshot.SerializeToString())
+        codec.snapshot_from_pb(snapshot)
 
 
 def test_a_padded_length_gets_the_verdict_of_protobuf():

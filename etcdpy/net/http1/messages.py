@@ -302,10 +302,10 @@ class Request(ABC):
         self.status = response.status
         self._send_head(response.status, {**response.headers, **self.extra_headers}, response.body)
 
-    async def start_response(self, headers: Mapping[str, str], status: int = 200) -> None:
-        """Start a response whose body is sent in pieces."""
-        self.status = status
-        self._send_head(status, {**headers, **self.extra_headers}, None)
+    async def start_response(self, headers: Mapping[str, str]) -> None:
+        """Start a successful response whose body is sent in pieces."""
+        self.status = 200
+        self._send_head(200, {**headers, **self.extra_headers}, None)
 
     async def write(self, *pieces: bytes) -> None:
         """Send pieces of the body, then wait until the write buffer has drained."""

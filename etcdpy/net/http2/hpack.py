@@ -184,11 +184,6 @@ class Decoder:
         """
 
     @property
-    def table_bytes(self) -> int:
-        """The size of the dynamic table, as defined in RFC 7541 section 4.1."""
-        return self._bytes
-
-    @property
     def held_bytes(self) -> int:
         """The approximate memory of the dynamic table."""
         return self._bytes + (len(self._table) - _FIRST_DYNAMIC) * _ENTRY_BYTES
@@ -423,11 +418,6 @@ class Encoder:
         self._serial_by_pair: dict[tuple[str, str], int] = {}
         self._serial_by_name: dict[str, int] = {}
         self.limit_table(self._bytes_max)
-
-    @property
-    def table_bytes(self) -> int:
-        """Size of the dynamic table."""
-        return self._bytes
 
     @property
     def held_bytes(self) -> int:

@@ -169,11 +169,6 @@ class Sender:
         stream = self.streams.get(stream_id)
         return 0 if stream is None else stream.queued_bytes
 
-    def is_open(self, stream_id: int) -> bool:
-        """Return whether anything can still be sent on the stream."""
-        stream = self.streams.get(stream_id)
-        return stream is not None and not stream.is_response_complete
-
     @property
     def held_bytes(self) -> int:
         """The approximate memory in use, excluding the streams and their DATA."""

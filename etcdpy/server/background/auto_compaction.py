@@ -62,7 +62,7 @@ class AutoCompactor:
             target = self._samples.popleft()[1]
         return target
 
-    def finished(self, now: float, revision: int, error: Exception | None) -> None:
+    def finished(self, revision: int, error: Exception | None) -> None:
         """Record that the proposed compaction has been applied or has failed."""
         self._is_running = False
         # `Compacted` means that a client or an earlier leader has already compacted this revision.

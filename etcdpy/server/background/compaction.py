@@ -99,7 +99,7 @@ class Compactions:
             return
 
         def compacted(result: Result) -> None:
-            self._automatic.finished(member.clock(), revision, result.error)
+            self._automatic.finished(revision, result.error)
 
         member.propose_as_leader("compaction", pb.CompactionRequest(revision=revision), compacted)
 

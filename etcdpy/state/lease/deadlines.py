@@ -34,11 +34,6 @@ class Deadlines:
     def __len__(self) -> int:
         return len(self._serial_by_lease)
 
-    @property
-    def entries(self) -> int:
-        """The number of heap entries, including invalid ones."""
-        return len(self._heap) + len(self._old_heap) + sum(len(heap) for heap in self._cleared_heaps)
-
     def schedule(self, lease_id: int, at: float) -> None:
         """Set the deadline of a lease, replacing any previous deadline."""
         self._next_serial += 1

@@ -73,7 +73,7 @@ class _Node:
 
 
 class BoltFile:
-    """An open bbolt file, usable as a context manager. `check` verifies the whole file.
+    """An open bbolt file, usable as a context manager. `check_pages` verifies its structure.
 
     Attributes:
         releases_pages: unmap pages after reading them, so that resident memory does not grow with the file.
@@ -165,14 +165,8 @@ class BoltFile:
                 yield rows
             page_id = node.end // page_bytes
 
-    def check(self) -> None:
-        """Read all records and check that every page is either used once or free. Raises CorruptFile."""
-        self.check_pages()
-        for bucket in self.buckets():
-            deque(self.items(bucket), maxlen=0)
-
     def check_pages(self, on_read: Callable[[int], None] | None = None) -> dict[bytes, int]:
-        """Like `check`, but do not read the records. Return the number of records in each bucket.
+        """Check that every page is either used once or free. Return the number of records in each bucket.
 
         Args:
             on_read: called with the number of bytes that were checked since its last call.

@@ -377,9 +377,7 @@ class Log:
         self._runs = recovery.runs
         with self._final_errors():
             if scan.torn:
-                tail = self._keep_torn_write(scan)
-                recovered.discarded = tail
-                recovered.repaired = tail.copy
+                recovered.discarded = self._keep_torn_write(scan)
             self._rewrite(scan, recovery.synced_offset)
             self._clear_tail()
             files.sync_directory(directory)  # the last run may have failed to sync the newest segment's name

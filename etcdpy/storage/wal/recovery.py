@@ -72,15 +72,13 @@ class DiscardedTail:
 class Recovered:
     """The contents of a log after a snapshot.
 
-    `encoded` holds the entries as they were written. If a torn write was removed, `discarded` describes it,
-    and `repaired` is the path of a copy of the original segment. `next_snapshot` is the first snapshot
-    record after the one at which the log was opened.
+    `encoded` holds the entries as they were written. If a torn write was removed, `discarded` describes it.
+    `next_snapshot` is the first snapshot record after the one at which the log was opened.
     """
 
     metadata: bytes
     hard_state: raft_pb2.HardState | None
     encoded: list[bytes]
-    repaired: Path | None = None
     discarded: DiscardedTail | None = None
     next_snapshot: SnapshotRecord | None = None
 

@@ -7,7 +7,7 @@ A file that the disk cannot read keeps its name, because the next read may succe
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from time import perf_counter
 from typing import Final
@@ -21,7 +21,6 @@ from etcdpy.proto import raft_pb2, snap_pb2
 from etcdpy.storage.wal.errors import WAY_OUT, CorruptSnapshot, MissingSegment, SnapshotFailed, WalError
 from etcdpy.storage.wal.files import Files, RealFiles, write_all
 from etcdpy.storage.wal.metrics import SnapshotFilesMetrics
-lazy from etcdpy.storage.wal.recovery import SnapshotRecord
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snap")
 
@@ -72,14 +71,6 @@ class SnapshotFiles:
             files.close(descriptor)
         files.rename(staging, path)
         files.sync_directory(self.directory)
-
-    def newest(self, records: Iterable[SnapshotRecord]) -> raft_pb2.Snapshot | None:
-        """Return the newest valid snapshot that matches one of the log's snapshot `records`."""
-        wanted = {(record.term, record.index) for record in records}
-        for snapshot in self.valid_snapshots():
-            if (snapshot.metadata.term, snapshot.metadata.index) in wanted:
-                return snapshot
-        return None
 
     def valid_snapshots(self) -> Iterator[raft_pb2.Snapshot]:
         """Yield the valid snapshots, newest first. Damaged files are renamed to `.broken`."""

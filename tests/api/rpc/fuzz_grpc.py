@@ -22,6 +22,7 @@ from etcdpy.api.rpc.grpc.router import Kind, Method, Router
 from etcdpy.api.rpc.port.port import REQUEST_BYTES_MIN
 from etcdpy.net.http2 import Limits
 from tests.api.rpc.grpc_wire import RECEIVE_BYTES_MAX, MemoryClient, NoMember, pack_message
+from tests.net.http2.wire import can_send
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
@@ -194,7 +195,7 @@ class ProgramRunner:
         if not self.streams:
             return
         stream_id = self.choose(self.streams)
-        if not self.client.engine.sender.is_open(stream_id):
+        if not can_send(self.client.engine, stream_id):
             return
         if stream_id in self.bodies and stream_id in self.client.layer.calls:
             self.bodies[stream_id] += data
@@ -218,7 +219,7 @@ class ProgramRunner:
 
     def send_window_update(self) -> None:
         stream_id = self.choose([0, *self.streams])
-        if stream_id == 0 or self.client.engine.sender.is_open(stream_id):
+        if stream_id == 0 or can_send(self.client.engine, stream_id):
             self.client.send_window_update(stream_id, 1 + self.next_octet() * 100)
 
     def wait(self) -> None:

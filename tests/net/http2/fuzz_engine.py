@@ -23,6 +23,7 @@ from tests.net.http2.wire import (
     RESPONSE_HEADERS,
     SETTINGS,
     Client,
+    can_send,
     cut_frames,
     feed,
     frame,
@@ -65,7 +66,7 @@ class CheckingClient(Client):
 
     def on_reset(self, stream_id: int, code: int) -> None:
         self._expect(stream_id, "body", "complete")
-        assert not self.engine.sender.is_open(stream_id)
+        assert not can_send(self.engine, stream_id)
         self.phase[stream_id] = "reset"
         super().on_reset(stream_id, code)
 
@@ -100,7 +101,7 @@ def run_and_check(data: bytes) -> CheckingClient:
         client.feed(rest[start : start + step])
         client.now += 0.001
     for stream_id in client.phase:
-        if mode & 32 and client.engine.sender.is_open(stream_id):
+        if mode & 32 and can_send(client.engine, stream_id):
             client.engine.sender.send_headers(stream_id, RESPONSE_HEADERS)
             if mode & 128:
                 client.engine.sender.send_many_parts(stream_id, b"head", [b"z" * 100] * 500, 50_000)
@@ -122,7 +123,7 @@ def check_final_state(client: CheckingClient) -> None:
     open_streams = {
         stream_id
         for stream_id, phase in client.phase.items()
-        if phase != "reset" and engine.sender.is_open(stream_id)
+        if phase != "reset" and can_send(engine, stream_id)
     }
     assert not (open_streams and engine.closed)
     assert len(open_streams) <= FUZZ_LIMITS.streams_max

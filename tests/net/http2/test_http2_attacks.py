@@ -28,6 +28,7 @@ from tests.net.http2.wire import (
     WINDOW_UPDATE,
     Client,
     body,
+    can_send,
     check_still_open,
     expect_connection_error,
     feed,
@@ -83,7 +84,7 @@ def test_requests_that_timed_out_during_a_pause_may_arrive_with_their_resets() -
     client.send(
         request(1), *(request(stream_id, end=True) for stream_id in stream_ids), *map(reset, stream_ids)
     )
-    assert client.engine.sender.is_open(1)
+    assert can_send(client.engine, 1)
     check_still_open(client)
 
 

@@ -25,6 +25,7 @@ from tests.net.http2.wire import (
     Client,
     Frame,
     body,
+    can_send,
     check_still_open,
     expect_connection_error,
     expect_stream_error,
@@ -187,7 +188,7 @@ def test_5_3_2_priority_signals_are_ignored_even_if_a_stream_depends_on_itself()
     client = Client()
     client.send(frame(HEADERS, END_HEADERS | WITH_PRIORITY, 1, b"\0\0\0\x01\x10" + BLOCK))
     assert client.send(frame(PRIORITY, 0, 1, b"\0\0\0\x01\x10")) == []
-    assert client.engine.sender.is_open(1)
+    assert can_send(client.engine, 1)
 
 
 # 6.3 PRIORITY

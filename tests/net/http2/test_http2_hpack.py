@@ -83,10 +83,10 @@ def test_6_1_static_table_is_correct() -> None:
 def test_6_2_only_literals_with_indexing_are_added_to_the_table() -> None:
     decoder = new_decoder()
     decode(decoder, b"\x00\x01a\x01b" + b"\x10\x01c\x01d")
-    assert decoder.table_bytes == 0
+    assert decoder._bytes == 0
     assert not decoder.has_changed_table
     decode(decoder, b"\x40\x01e\x01f")
-    assert decoder.table_bytes == 34
+    assert decoder._bytes == 34
     assert decode(decoder, b"\xbe") == [("e", "f")]
 
 
@@ -100,11 +100,11 @@ def test_6_3_size_updates_are_valid_only_at_the_start_and_within_the_limit() -> 
 def test_4_2_lower_table_limit_applies_after_its_acknowledgement() -> None:
     decoder = new_decoder(table_bytes=100)
     decode(decoder, b"\x40\x01a\x01b" * 4)
-    assert decoder.table_bytes == 136
+    assert decoder._bytes == 136
     decoder.settings_acknowledged()
     expect_compression_error(decoder, b"\x82")
     assert decode(decoder, b"\x3f\x45\x82") == [(":method", "GET")]
-    assert decoder.table_bytes == 68
+    assert decoder._bytes == 68
 
 
 def test_4_4_oldest_entries_are_evicted_and_a_too_large_entry_empties_the_table() -> None:
@@ -114,7 +114,7 @@ def test_4_4_oldest_entries_are_evicted_and_a_too_large_entry_empties_the_table(
     assert decode(decoder, b"\xbe\xbf") == [("c", "3"), ("b", "2")]
     expect_compression_error(decoder, b"\xc0")
     decode(decoder, b"\x40\x01d\x46" + b"x" * 70)
-    assert decoder.table_bytes == 0
+    assert decoder._bytes == 0
 
 
 def test_4_4_name_may_refer_to_the_entry_that_is_evicted() -> None:
@@ -158,7 +158,7 @@ def test_c_3_and_c_4_example_requests_are_decoded(huffman_coded: bool) -> None:
     ]
     for block, expected in zip(coded if huffman_coded else plain, lists, strict=True):
         assert decode(decoder, bytes.fromhex(block)) == expected
-    assert decoder.table_bytes == 164
+    assert decoder._bytes == 164
     encoder = Encoder()
     if huffman_coded:
         assert [encoder.encode(fields).hex() for fields in lists] == coded
@@ -176,7 +176,7 @@ def test_c_6_example_responses_are_decoded() -> None:
     results = []
     for block, size in zip(blocks, sizes, strict=True):
         results.append(decode(decoder, bytes.fromhex(block)))
-        assert decoder.table_bytes == size
+        assert decoder._bytes == size
     assert results[1][0] == (":status", "307")
     assert results[2][-1] == ("set-cookie", "foo=ASDJKHQKBZXOQWEOPIUAXQWEOIU; max-age=3600; version=1")
 
@@ -193,7 +193,7 @@ def test_own_blocks_are_decoded_with_changing_table_sizes(seed: int) -> None:
             for _ in range(rng.randrange(1, 3)):
                 encoder.limit_table(rng.choice([0, 40, 100, 300, 2000, 4096, 10_000]))
         assert decode(decoder, encoder.encode(fields)) == fields
-        assert encoder.table_bytes == decoder.table_bytes
+        assert encoder._bytes == decoder._bytes
         if rng.random() < 0.1:
             assert encoder.has_pending_update or decode(decoder, encode_static(fields)) == fields
 
@@ -235,7 +235,7 @@ def test_sensitive_fields_are_never_indexed() -> None:
     encoder = Encoder()
     for _ in range(2):
         assert encoder.encode([("set-cookie", "secret")])[0] & 0xF0 == 0x10
-    assert encoder.table_bytes == 0
+    assert encoder._bytes == 0
     assert encode_static([("set-cookie", "secret")])[0] & 0xF0 == 0x10
 
 
@@ -245,7 +245,7 @@ def test_prepared_block_does_not_depend_on_the_table() -> None:
     first, second = new_decoder(), new_decoder()
     decode(second, b"\x40\x01a\x01b")
     assert decode(first, block) == decode(second, block) == fields
-    assert first.table_bytes == 0
+    assert first._bytes == 0
 
 
 # Blocks of other encoders, recorded in story files or encoded now

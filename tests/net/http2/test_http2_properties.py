@@ -211,7 +211,7 @@ def test_random_header_block_is_decoded_or_a_compression_error(block: bytes) -> 
         except ConnectionFault as fault:
             code = fault.code
         assert code in (None, ErrorCode.COMPRESSION_ERROR)
-        assert decoder.table_bytes <= 4096
+        assert decoder._bytes <= 4096
 
 
 @PROFILE

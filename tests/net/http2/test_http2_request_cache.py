@@ -121,7 +121,7 @@ def test_cache_equals_the_decoder_when_the_literal_moves_and_an_octet_changes(ta
         if data[-1] > 0x80 and fields[-1] != timeout and rng.randrange(4) == 0:
             data = data[:-1] + bytes([rng.randrange(0x80, 0x100)])  # another index, perhaps beyond the table
         assert read_request(fast, cache, data) == read_request(general, None, data)
-        assert fast.table_bytes == general.table_bytes
+        assert fast._bytes == general._bytes
 
 
 @pytest.mark.parametrize("size", [1, 255, 256, 16_384, 16_385, 70_000])

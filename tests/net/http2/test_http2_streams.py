@@ -22,6 +22,7 @@ from tests.net.http2.wire import (
     Client,
     Frame,
     body,
+    can_send,
     check_still_open,
     data_of,
     expect_connection_error,
@@ -286,7 +287,7 @@ def test_6_9_1_padding_counts_for_flow_control() -> None:
     client.engine.windows.pause_reading(1)
     padded = frame(DATA, 0x8, 1, b"\xff" + b"x" + bytes(255))
     client.send(padded * (4 * MIB // 257))
-    assert client.engine.sender.is_open(1)
+    assert can_send(client.engine, 1)
     expect_stream_error(client, ErrorCode.FLOW_CONTROL_ERROR, 1, padded)
 
 

@@ -88,6 +88,11 @@ def feed(engine: Engine, data: bytes, now: float) -> int:
     return floods
 
 
+def can_send(engine, stream_id):
+    stream = engine.sender.streams.get(stream_id)
+    return stream is not None and not stream.is_response_complete
+
+
 class Client:
     """The client of an engine, and also the handler that the engine calls."""
 
@@ -191,7 +196,7 @@ def expect_stream_error(client: Client, code: ErrorCode, stream_id: int, *frames
     response = [one for one in client.send(*frames) if one.kind != WINDOW_UPDATE]
     assert client.code is None, client.engine.fault
     assert [(one.kind, one.stream_id, one.number) for one in response] == [(RST_STREAM, stream_id, code)]
-    assert not client.engine.sender.is_open(stream_id)
+    assert not can_send(client.engine, stream_id)
     check_still_open(client)
 
 

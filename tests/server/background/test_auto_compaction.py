@@ -15,7 +15,7 @@ def test_periodic_mode_compacts_to_the_revision_of_a_period_ago() -> None:
         target = compactor.due(float(second), revision=second)
         if target is not None:
             found[second] = target
-            compactor.finished(float(second), target, None)
+            compactor.finished(target, None)
     assert found[110] == 10
     assert found[200] == 100
     assert all(second - target == 100 for second, target in found.items())
@@ -26,7 +26,7 @@ def test_revision_mode_keeps_the_last_revisions() -> None:
     assert compactor.due(0.0, 5000) is None
     assert compactor.due(299.0, 5000) is None
     assert compactor.due(300.0, 5000) == 4000
-    compactor.finished(300.0, 4000, None)
+    compactor.finished(4000, None)
     assert compactor.due(600.0, 5000) is None, "nothing new to compact"
 
 
@@ -40,7 +40,7 @@ def test_only_one_compaction_runs_at_a_time() -> None:
     compactor.due(0.0, 100)
     assert compactor.due(300.0, 100) == 90
     assert compactor.due(600.0, 200) is None
-    compactor.finished(601.0, 90, None)
+    compactor.finished(90, None)
     assert compactor.due(900.0, 200) == 190
 
 
@@ -48,7 +48,7 @@ def test_a_revision_that_was_compacted_already_is_not_proposed_again() -> None:
     compactor = AutoCompactor("revision", 10, Logger.silent())
     assert compactor.due(0.0, 50) is None
     assert compactor.due(300.0, 50) == 40
-    compactor.finished(300.0, 40, Compacted())
+    compactor.finished(40, Compacted())
     assert compactor.due(600.0, 50) is None
 
 
@@ -59,7 +59,7 @@ def test_periodic_mode_catches_up_at_once_after_another_leader(retention_s, paus
     for second in [*range(period + 2 * pause_s), *range(back_at, back_at + period + 1)]:
         if (target := compactor.due(second, revision=second + 1)) is not None:
             found.append((second, target - 1))
-            compactor.finished(second, target, None)
+            compactor.finished(target, None)
     assert found == [
         (period, 0),
         (period + pause_s, pause_s),
@@ -71,5 +71,5 @@ def test_periodic_mode_catches_up_at_once_after_another_leader(retention_s, paus
 def test_a_failed_compaction_is_proposed_again_after_a_full_pause() -> None:
     compactor = AutoCompactor("revision", 10, Logger.silent())
     compactor.due(0.0, 50)
-    compactor.finished(1000.0, compactor.due(1000.0, 50), Timeout())
+    compactor.finished(compactor.due(1000.0, 50), Timeout())
     assert [compactor.due(now, 50) for now in (1299.0, 1300.0)] == [None, 40]

@@ -18,6 +18,7 @@ from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket
 from tests.api.rpc.fakes import RecordingCall
 from tests.server.running_member import result_of, with_member
+from tests.storage.bolt.status import check_whole
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.land
@@ -45,7 +46,7 @@ def read_rest(reader, beginning=b""):
     reader.close()
     assert len(data) == reader.size_bytes
     file = bolt.BoltFile(data)
-    file.check()
+    check_whole(file)
     return {name: dict(file.items(name)) for name in file.buckets()}
 
 

@@ -16,6 +16,11 @@ steps = st.one_of(
 )
 
 
+def heap_entries(deadlines):
+    """Count the entries of all heaps, including invalid ones."""
+    return sum(map(len, (deadlines._heap, deadlines._old_heap, *deadlines._cleared_heaps)))
+
+
 def pop_due(deadlines, now):
     while deadlines.has_due(now):
         if (lease_id := deadlines.pop()) is not None:
@@ -53,7 +58,7 @@ def test_number_of_invalid_entries_is_limited() -> None:
         deadlines.schedule(lease_id, 1e9)
         deadlines.forget(lease_id)
         deadlines.schedule(1, 1e9)
-    assert deadlines.entries <= 2 * REBUILD_ENTRIES_MIN
+    assert heap_entries(deadlines) <= 2 * REBUILD_ENTRIES_MIN
     assert pop_due(deadlines, 1e9) == 1
     assert pop_due(deadlines, 1e9) is None
 
@@ -63,10 +68,10 @@ def test_rebuild_is_spread_over_many_changes_and_keeps_the_order() -> None:
     for lease_id in range(3000):
         deadlines.schedule(lease_id, lease_id * 7 % 3000)
     for lease_id in range(1700):
-        before = deadlines.entries
+        before = heap_entries(deadlines)
         deadlines.forget(lease_id)
-        assert before - deadlines.entries <= REBUILD_ENTRIES_PER_CHANGE
-    assert deadlines.entries < 3000
+        assert before - heap_entries(deadlines) <= REBUILD_ENTRIES_PER_CHANGE
+    assert heap_entries(deadlines) < 3000
     found = list(iter(lambda: pop_due(deadlines, 3000), None))
     assert found == sorted(range(1700, 3000), key=lambda lease_id: lease_id * 7 % 3000)
 
@@ -77,12 +82,12 @@ def test_cleared_entries_are_never_due_and_are_freed_over_many_changes() -> None
         deadlines.schedule(lease_id, 0)
     deadlines.clear()
     assert not deadlines.has_due(0)
-    assert deadlines.entries == 1000
+    assert heap_entries(deadlines) == 1000
     for lease_id in range(1000):
-        before = deadlines.entries
+        before = heap_entries(deadlines)
         deadlines.schedule(lease_id, 1)
-        assert before - deadlines.entries < REBUILD_ENTRIES_PER_CHANGE
-    assert deadlines.entries == 1000
+        assert before - heap_entries(deadlines) < REBUILD_ENTRIES_PER_CHANGE
+    assert heap_entries(deadlines) == 1000
 
 
 def test_a_lease_is_returned_once_at_its_last_deadline() -> None:
@@ -98,7 +103,7 @@ def test_the_entries_of_several_promotions_are_freed() -> None:
         deadlines.clear()
         for lease_id in range(count):
             deadlines.schedule(lease_id, 1.0)
-    assert deadlines.entries == 20
+    assert heap_entries(deadlines) == 20
 
 
 def test_a_garbage_collection_visits_no_deadline_of_a_rebuilt_heap():

@@ -417,11 +417,11 @@ def test_collected_revisions_have_a_response_each(hub: WatchHub, collect: Write,
     collect(b"x")
     collect(b"b")
     assert (sink.keys(1), sink.keys(2)) == ([], [])
-    assert hub.pending_revisions == 2  # nobody watches x
+    assert hub.outbox.pending_revisions == 2  # nobody watches x
     hub.flush()
     assert sink.keys(1) == [(2, [b"a"])]
     assert sink.keys(2) == [(2, [b"a", b"b"]), (4, [b"b"])]
-    assert (hub.pending_revisions, hub.delivered_events, hub.delivered_responses) == (0, 4, 3)
+    assert (hub.outbox.pending_revisions, hub.delivered_events, hub.delivered_responses) == (0, 4, 3)
     hub.flush()
     assert len(sink.batches) == 3
 

@@ -329,7 +329,7 @@ class WatchMachine:
             self.catch_up()
         assert not any(expected.events for expected in self.open.values())
         assert not self.store.holds
-        assert (self.hub.slow_watchers, self.hub.pending_revisions, self.unanswered) == (0, 0, 0)
+        assert (self.hub.slow_watchers, self.hub.outbox.pending_revisions, self.unanswered) == (0, 0, 0)
         assert not any(group.unsent_revisions for group in self.hub._watchers.synced.groups())
 
     def close(self) -> None:
@@ -349,5 +349,6 @@ class WatchMachine:
         )
         assert Counter(events=hub.delivered_events, responses=hub.delivered_responses) == self.delivered
         assert hub.needs_ticks or not states["SYNCED"]
-        if not (hub.pending_revisions or self.is_scheduled or self.is_pausing or hub.passes.is_resting):
+        is_waiting = self.is_scheduled or self.is_pausing or hub.passes.is_resting
+        if not (hub.outbox.pending_revisions or is_waiting):
             assert not any(self.open[one].events for one in self.open if one.state is not WatcherState.VICTIM)

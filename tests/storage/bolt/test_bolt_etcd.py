@@ -12,7 +12,7 @@ from etcdpy.proto import kv_pb2, raft_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.storage.bolt import BoltFile, Buckets, check_digest, write_file, write_snapshot
 from etcdpy.storage.wal import Log, SnapshotFiles, SnapshotRecord
-from tests.storage.bolt.status import read_status
+from tests.storage.bolt.status import check_whole, read_status
 from tests.support.client import Client
 from tests.support.programs import reference_program
 from tests.support.server import Server
@@ -137,7 +137,7 @@ def etcd_store(reference: Kind, tmp_path_factory: pytest.TempPathFactory) -> Etc
 
 def test_database_of_etcd_is_read(etcd_store: EtcdStore) -> None:
     with BoltFile.open(etcd_store.database) as reader:
-        reader.check()
+        check_whole(reader)
         assert tuple(reader.buckets()) == NAMES
         newest = {}
         for key, value in reader.items(b"key"):
@@ -190,7 +190,7 @@ def check_server_works(server: Server, etcd_store: EtcdStore) -> None:
         assert [kv.key for kv in client.range(b"\0", b"\0").kvs] == [b"large"]
         server.stop()
     with BoltFile.open(server.data_directory / "member" / "snap" / "db") as reader:
-        reader.check()
+        check_whole(reader)
 
 
 def test_etcd_starts_on_our_database(etcd_store: EtcdStore, reference: Kind, tmp_path: Path) -> None:

@@ -26,7 +26,7 @@ from etcdpy.storage.bolt import (
 from etcdpy.storage.bolt.page import BRANCH, FREELIST, HEADER, LEAF, decode_meta, encode_meta
 from etcdpy.storage.bolt.snapshot_file import append_digest
 from etcdpy.storage.bolt.writer import measure, stream_pages
-from tests.storage.bolt.status import read_status
+from tests.storage.bolt.status import check_whole, read_status
 from tests.support.tiers import examples
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ def database_with(content: Content, page_bytes: int = 4096) -> bytes:
 
 def read_database(data: bytes) -> Content:
     reader = BoltFile(data)
-    reader.check()
+    check_whole(reader)
     return {name: dict(reader.items(name)) for name in reader.buckets()}
 
 
@@ -234,7 +234,7 @@ def test_freelist_is_verified() -> None:
         metas = encode_meta(0, changed) + encode_meta(1, changed._replace(transaction_id=9))
         return metas + without_freelist[2 * 4096 :] + page.ljust(3 * 4096, b"\0")
 
-    BoltFile(with_freelist(end + 1, end + 2)).check()
+    check_whole(BoltFile(with_freelist(end + 1, end + 2)))
     for free, text in (
         ((end + 1,), f"page {end + 2} is neither"),
         ((end + 1, end + 1), f"page {end + 1} is referred to twice"),
@@ -242,7 +242,7 @@ def test_freelist_is_verified() -> None:
         ((end + 1, 5), "page 5 is referred to twice"),
     ):
         with pytest.raises(CorruptFile, match=text):
-            BoltFile(with_freelist(*free)).check()
+            check_whole(BoltFile(with_freelist(*free)))
 
 
 # Damaged files
@@ -252,7 +252,7 @@ def read_everything(data: bytes) -> None:
     """Call all functions of the reader. An error of `check` does not end the test."""
     reader = BoltFile(data)
     try:
-        reader.check()
+        check_whole(reader)
     except CorruptFile:
         pass
     for name in reader.buckets():

@@ -44,13 +44,12 @@ def test_a_log_of_etcd_is_read(reference: Kind, tmp_path: Path) -> None:
     log, recovered = Log.open(directory, SnapshotRecord())
     log.close()
     assert puts(recovered.entries) == written
-    assert recovered.repaired is None
+    assert recovered.discarded is None
     assert recovered.hard_state is not None
     assert recovered.hard_state.commit == recovered.entries[-1].Index
 
     marks = snapshot_records(directory)
-    snapshot = SnapshotFiles(directory.with_name("snap")).newest(marks)
-    assert snapshot is not None
+    snapshot = next(SnapshotFiles(directory.with_name("snap")).valid_snapshots())
     assert (snapshot.metadata.index, snapshot.metadata.term) == (marks[-1].index, marks[-1].term)
     assert marks[-1].conf_state == snapshot.metadata.conf_state.SerializeToString()
     log, rest = Log.open(directory, marks[-1])

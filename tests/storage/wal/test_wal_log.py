@@ -50,7 +50,7 @@ def test_a_new_log_is_empty(tmp_path: Path) -> None:
     assert exists(directory)
     recovered = reopen(directory)
     assert (recovered.metadata, recovered.hard_state, recovered.entries) == (b"who", None, [])
-    assert recovered.repaired is None
+    assert recovered.discarded is None
 
 
 def test_only_the_owner_may_read_the_log(tmp_path: Path) -> None:

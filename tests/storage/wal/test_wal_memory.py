@@ -53,7 +53,7 @@ def test_recovery_holds_no_whole_segment_in_memory(tmp_path, damage):
     finally:
         tracemalloc.stop()
     if damage == "torn":
-        assert recovered.repaired.read_bytes() == original
+        assert recovered.discarded.copy.read_bytes() == original
 
 
 def test_records_are_read_and_found_across_the_end_of_a_window(disk, directory):

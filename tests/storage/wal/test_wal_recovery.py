@@ -93,9 +93,9 @@ def test_a_truncated_file_is_copied_before_the_repair(disk: Any, directory: Path
     torn = written.content[: written.ends[1] + 20]
     disk.write(path, torn)
     recovered = reopen(disk, directory)
-    assert recovered.repaired == path.with_name(path.name + ".broken")
-    assert disk.read(recovered.repaired) == torn
-    assert reopen(disk, directory).repaired is None
+    assert recovered.discarded.copy == path.with_name(path.name + ".broken")
+    assert disk.read(recovered.discarded.copy) == torn
+    assert reopen(disk, directory).discarded is None
 
 
 def test_a_repaired_log_can_be_continued(disk: Any, directory: Path, written: Any, writer_type: Any) -> None:

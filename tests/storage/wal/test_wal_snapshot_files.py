@@ -1,4 +1,4 @@
-"""Snapshot files: save, find the newest valid one that the log names, purge."""
+"""Snapshot files: save, list the valid ones, purge."""
 
 import random
 from typing import TYPE_CHECKING, Any
@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.proto import raft_pb2
-from etcdpy.storage.wal import CorruptSnapshot, SnapshotFailed, SnapshotFiles, SnapshotRecord, decode_snapshot
+from etcdpy.storage.wal import CorruptSnapshot, SnapshotFailed, SnapshotFiles, decode_snapshot
 from etcdpy.storage.wal.snapshot_files import encode_snapshot
 from tests.support.tiers import examples
 
@@ -24,10 +24,6 @@ def snapshot(index: int, term: int = 1, data: bytes = b"{}") -> raft_pb2.Snapsho
     return raft_pb2.Snapshot(data=data, metadata=metadata)
 
 
-def marks(*places: tuple[int, int]) -> list[SnapshotRecord]:
-    return [SnapshotRecord(index, term) for index, term in places]
-
-
 def test_the_file_name_has_term_and_index(tmp_path: Path) -> None:
     path = SnapshotFiles(tmp_path / "snap").save(snapshot(0x1234, 0xAB))
     assert path == tmp_path / "snap" / "00000000000000ab-0000000000001234.snap"
@@ -35,18 +31,15 @@ def test_the_file_name_has_term_and_index(tmp_path: Path) -> None:
     assert [p.name for p in path.parent.iterdir()] == [path.name]
 
 
-def test_the_newest_snapshot_with_a_record_is_used(tmp_path: Path) -> None:
+def test_the_newest_snapshot_comes_first(tmp_path: Path) -> None:
     files = SnapshotFiles(tmp_path)
     for index, term in ((10, 1), (20, 2), (30, 2)):
         files.save(snapshot(index, term))
-    assert files.newest(marks((10, 1), (20, 2))) == snapshot(20, 2)
-    assert files.newest(marks((10, 1), (20, 1))) == snapshot(10, 1)
-    assert files.newest(marks((40, 2))) is None
-    assert files.newest([]) is None
+    assert list(files.valid_snapshots()) == [snapshot(30, 2), snapshot(20, 2), snapshot(10, 1)]
 
 
 def test_a_missing_directory_has_no_snapshot(tmp_path: Path) -> None:
-    assert SnapshotFiles(tmp_path / "absent").newest(marks((1, 1))) is None
+    assert list(SnapshotFiles(tmp_path / "absent").valid_snapshots()) == []
 
 
 @pytest.mark.parametrize("damage", ["flip", "cut", "empty", "garbage", "other"])
@@ -63,7 +56,7 @@ def test_a_damaged_file_is_renamed_and_the_older_one_is_used(tmp_path: Path, dam
         "other": encode_snapshot(snapshot(21)),
     }[damage]
     path.write_bytes(damaged)
-    assert files.newest(marks((10, 1), (20, 1))) == snapshot(10)
+    assert list(files.valid_snapshots()) == [snapshot(10)]
     assert path.with_name(path.name + ".broken").read_bytes() == damaged
     assert not path.exists()
 
@@ -120,7 +113,6 @@ def test_after_a_crash_the_file_is_complete_or_missing(disk: Any, directory: Pat
                 saved = True
             except SnapshotFailed:
                 saved = False
-            found = SnapshotFiles(directory, files=crashing.after_crash(random.Random(seed))).newest(
-                marks((5, 1))
-            )
+            restarted = SnapshotFiles(directory, files=crashing.after_crash(random.Random(seed)))
+            found = next(restarted.valid_snapshots(), None)
             assert found == snapshot(5, data=bytes(2000)) or (found is None and not saved)

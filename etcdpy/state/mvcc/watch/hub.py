@@ -94,11 +94,6 @@ class WatchHub:
         return self._source.revision
 
     @property
-    def pending_revisions(self) -> int:
-        """The number of revisions with events for `flush` to deliver."""
-        return self.outbox.pending_revisions
-
-    @property
     def has_unsynced(self) -> bool:
         """Whether `catch_up` has work."""
         return self.passes.has_work or self.outbox.is_sending
