@@ -229,14 +229,19 @@ def open_to_append(path: Path) -> int:
 
 def write_all(descriptor: int, data: bytes) -> bool:
     """Write all data. Return False after an error."""
+    return not write_until_error(descriptor, data)
+
+
+def write_until_error(descriptor: int, data: bytes) -> bytes:
+    """Write data, and return the part that an error has left unwritten."""
     while data:
         try:
             data = data[os.write(descriptor, data) :]
         except BlockingIOError:  # another process has made a shared pipe non-blocking
             select.select((), (descriptor,), ())
         except OSError:
-            return False
-    return True
+            break
+    return data
 
 
 def compress(path: Path) -> None:

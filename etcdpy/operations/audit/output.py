@@ -7,7 +7,6 @@ no lock either.
 
 import contextlib
 import os
-import select
 import stat
 import threading
 from collections import deque
@@ -15,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from etcdpy.config.flags import AUDIT_STREAMS
+from etcdpy.config.logs import outputs
 from etcdpy.config.logs.outputs import Output, RotatedFile, Rotation, open_to_append, take_batch
 from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.systems.files import ATOMIC_PIPE_BYTES, HAS_MODES, NO_TERMINAL, posix_files
@@ -106,19 +106,12 @@ class _Stream:
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
-        self._written_bytes = 0
+        self._unwritten = b""
 
     def write(self, line: bytes) -> bool:
         """Write data, or after a failure the rest of the same data."""
-        while self._written_bytes < len(line):
-            try:
-                self._written_bytes += os.write(self._descriptor, line[self._written_bytes :])
-            except BlockingIOError:  # another process has made a shared pipe non-blocking
-                select.select((), (self._descriptor,), ())
-            except OSError:
-                return False
-        self._written_bytes = 0
-        return True
+        self._unwritten = outputs.write_until_error(self._descriptor, self._unwritten or line)
+        return not self._unwritten
 
     def close(self) -> None:
         os.close(self._descriptor)

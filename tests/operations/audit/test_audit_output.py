@@ -167,7 +167,7 @@ def test_stream_continues_where_a_failed_write_has_ended(monkeypatch):
         return len(written[-1])
 
     stream, _ = output.open_output(os.devnull, outputs.Rotation())
-    monkeypatch.setattr(output, "os", SimpleNamespace(write=write, close=os.close))
+    monkeypatch.setattr(outputs, "os", SimpleNamespace(write=write))
     assert [stream.write(b"first line\n") for _ in range(2)] == [False, True]
     stream.close()
     assert b"".join(written) == b"first line\n"
