@@ -211,11 +211,8 @@ class PeerCalls(LeaderRequests):
 
     async def _fetch_hash(self, urls: tuple[str, ...], revision: int) -> PeerHash | None:
         body = json.dumps({"revision": revision}).encode()
-
-        def ask(url: str) -> Awaitable[ClientResponse]:
-            path = "/members/hashkv"
-            return self._client.request("GET", url, path, body, self._headers, seconds=HASH_TIMEOUT_S)
-
+        get = partial(self._client.request, "GET", headers=self._headers, seconds=HASH_TIMEOUT_S)
+        ask = partial(get, path="/members/hashkv", body=body)
         return await try_urls(self._client, urls, ask, lambda status, answer: parse_hash(answer))
 
     async def _fetch_space(self, peer: MemberRecord, needs_size: bool) -> SpaceReport | None:

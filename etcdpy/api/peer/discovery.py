@@ -19,6 +19,7 @@ from typing import Any
 lazy import grpc
 lazy from google.protobuf.message import Message
 
+from etcdpy.foundation.key_prefixes import prefix_end
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.bootstrap import BootstrapError, new_cluster
 from etcdpy.state.cluster.ids import format_id
@@ -119,8 +120,7 @@ class Registry:
     async def members(self) -> list[Registration]:
         """Return the registered members in the order of registration."""
         prefix = f"{self._prefix}/members/".encode()
-        end = prefix[:-1] + bytes([prefix[-1] + 1])
-        kvs = await self._range(pb.RangeRequest(key=prefix, range_end=end))
+        kvs = await self._range(pb.RangeRequest(key=prefix, range_end=prefix_end(prefix)))
         members = [
             Registration(
                 kv.key.removeprefix(prefix).decode("utf-8", "replace"),

@@ -54,6 +54,11 @@ def check_request(headers: Mapping[str, str], cluster_id: int) -> None:
     assert minimum is not None, MIN_CLUSTER_VERSION
     if sender is None or sender_minimum is None or sender < minimum or sender_minimum > local:
         raise Refused(412, "incompatible version")
+    check_cluster(headers, cluster_id)
+
+
+def check_cluster(headers: Mapping[str, str], cluster_id: int) -> None:
+    """Raise Refused unless the sender names this cluster."""
     if headers.get(CLUSTER_ID, "").lower() != f"{cluster_id:x}":
         raise Refused(412, "cluster ID mismatch")
 

@@ -22,6 +22,7 @@ from etcdpy.api.peer.headers import (
     REPLACES,
     SERVER_FROM,
     SERVER_VERSION,
+    check_cluster,
     check_request,
     identity_headers,
     lineage_of,
@@ -278,17 +279,13 @@ class PeerListener:
         except ValueError as error:
             raise Refused(400, "error unmarshalling request") from error
 
-    def _check_cluster(self, request: Request) -> None:
-        if request.headers.get(CLUSTER_ID, "").lower() != f"{self._local_member.cluster_id:x}":
-            raise Refused(412, "cluster ID mismatch")
-
     async def _space(self, request: Request) -> Response | None:
-        self._check_cluster(request)
+        check_cluster(request.headers, self._local_member.cluster_id)
         return Response(200, self._local_member.space_json(), JSON)
 
     async def _member_and_index(self, request: Request) -> tuple[int, int]:
         """Return the body of a damaged member's request: its id, and the index that it needs."""
-        self._check_cluster(request)
+        check_cluster(request.headers, self._local_member.cluster_id)
         try:
             member_id, index = map(int, (await request.body.read(SMALL_BODY_BYTES_MAX)).split())
         except ValueError as error:
@@ -309,7 +306,7 @@ class PeerListener:
         return Response(204)
 
     async def _compare(self, request: Request) -> Response | None:
-        self._check_cluster(request)
+        check_cluster(request.headers, self._local_member.cluster_id)
         try:
             question = Question.decode(await request.body.read(SMALL_BODY_BYTES_MAX))
         except ValueError as error:
@@ -317,9 +314,8 @@ class PeerListener:
         return await _response_of(lambda done: self._local_member.compare(question, done), JSON)
 
     async def _hash_kv(self, request: Request) -> Response | None:
-        cluster = request.headers.get(CLUSTER_ID)
-        if cluster is not None and cluster.lower() != f"{self._local_member.cluster_id:x}":
-            raise Refused(412, "cluster ID mismatch")
+        if CLUSTER_ID in request.headers:
+            check_cluster(request.headers, self._local_member.cluster_id)
         try:
             parsed = json.loads(await request.body.read(SMALL_BODY_BYTES_MAX))
             revision = int(parsed.get("revision", 0))

@@ -4,6 +4,7 @@ The counters of a member are kept after it has left the cluster. Bytes that cont
 heartbeats of an idle stream, are counted under id 0; etcd does the same.
 """
 
+from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
@@ -59,15 +60,11 @@ class TransportMetrics:
 
     def __init__(self, member_id: int) -> None:
         self._member_id = member_id
-        self._by_id: dict[int, PeerMetrics] = {}
+        self._by_id: defaultdict[int, PeerMetrics] = defaultdict(PeerMetrics)
 
     def peer(self, member_id: int) -> PeerMetrics:
         """Return the counters of one peer."""
-        found = self._by_id.get(member_id)
-        if found is None:
-            found = PeerMetrics()
-            self._by_id[member_id] = found
-        return found
+        return self._by_id[member_id]
 
     def families(self) -> Iterator[Family]:
         """Yield the metric families for the metrics endpoint."""
