@@ -12,6 +12,7 @@ from urllib.parse import unquote, unquote_plus
 from etcdpy.api.v2.store import KEYS_ROOT, V2Error
 from etcdpy.api.v2.store.errors import V2Code
 from etcdpy.api.v2.store.events import SECOND_NS
+from etcdpy.foundation.text_input import parse_bool
 from etcdpy.proto.etcdserver_pb2 import Request
 
 PREFIX = "/v2/keys"
@@ -21,8 +22,6 @@ FORM_BYTES_MAX = 10 * 1024 * 1024
 DEPTH_MAX = 100
 UINT64_MAX = 2**64 - 1
 
-_TRUE = frozenset(("1", "t", "T", "TRUE", "true", "True"))
-_FALSE = frozenset(("0", "f", "F", "FALSE", "false", "False"))
 BAD_ESCAPE = re.compile("%(?![0-9A-Fa-f]{2}).{0,2}", re.DOTALL)
 
 
@@ -103,16 +102,11 @@ class _Fields:
         return int(digits)
 
     def boolean(self, name: str, *, quoted: bool = True) -> bool:
-        text = self._values.get(name)
-        if text is None or text in _FALSE:
-            return False
-        if text in _TRUE:
-            return True
-        raise V2Error(V2Code.INVALID_FIELD, f"invalid value for {_quote(name) if quoted else name}")
-
-
-def _quote(name: str) -> str:
-    return f'"{name}"'
+        try:
+            return parse_bool(self._values.get(name, "false"))
+        except ValueError:
+            shown = f'"{name}"' if quoted else name
+            raise V2Error(V2Code.INVALID_FIELD, f"invalid value for {shown}") from None
 
 
 def _parse_form(text: str) -> dict[str, str]:
