@@ -20,7 +20,7 @@ from etcdpy.config.logs.logger import Logger, open_logger
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting
 from etcdpy.foundation.systems import limits
 from etcdpy.foundation.systems.sockets import error_reason
-from etcdpy.net.http1.listening import is_local, is_wildcard
+from etcdpy.net.http1.listening import is_own_address, is_wildcard
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.options import Options, Seconds
 from etcdpy.server.process.exception_handler import ExceptionHandler
@@ -120,11 +120,7 @@ def _is_reached_by(listening: str, address: str) -> bool:
 
     Such an endpoint would make the gateway connect to itself in an endless loop (CVE-2020-15114).
     """
-    return address == listening or (is_wildcard(listening) and is_local(_family(address), (address, 0)))
-
-
-def _family(address: str) -> socket.AddressFamily:
-    return socket.AF_INET6 if ":" in address else socket.AF_INET
+    return address == listening or (is_wildcard(listening) and is_own_address(address))
 
 
 async def _resolve(host: str, purpose: str) -> list[str]:

@@ -20,6 +20,7 @@ lazy import random
 
 from etcdpy.commands.proxy.pauses import watch_pauses
 from etcdpy.config.logs.logger import Logger, error_text
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.net.dialing import dial
 from etcdpy.net.hang_ups import CHECK_INTERVAL_S, ReadDelay, has_given_up
@@ -46,7 +47,7 @@ class Target:
     is_active: bool = True
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return join_host_port(self.host, self.port)
 
 
 class Forwarder:

@@ -157,6 +157,11 @@ def is_local(family: int, address: tuple[str, int] | tuple[str, int, int, int] |
     return True
 
 
+def is_own_address(ip: str) -> bool:
+    """Return whether an IP address belongs to this machine."""
+    return is_local(socket.AF_INET6 if ":" in ip else socket.AF_INET, (ip, 0))
+
+
 async def start_listeners(listeners: Sequence[asyncio.Server]) -> None:
     """Start accepting connections.
 

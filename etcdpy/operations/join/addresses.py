@@ -5,7 +5,7 @@ import socket
 from contextlib import suppress
 
 from etcdpy.client.settings import BadEndpoint, Endpoint
-from etcdpy.net.http1.listening import is_local
+from etcdpy.net.http1.listening import is_own_address
 from etcdpy.net.name_lookups import find_addresses
 from etcdpy.state.cluster.urls import Url, is_loopback
 
@@ -49,6 +49,4 @@ async def is_elsewhere(url: Url) -> bool:
         addresses = await find_addresses(url.host)
     except OSError:
         return False
-    return not any(
-        is_local(socket.AF_INET6 if ":" in address else socket.AF_INET, (address, 0)) for address in addresses
-    )
+    return not any(map(is_own_address, addresses))
