@@ -1,7 +1,7 @@
 """The result of an examination: findings with their remedies, and their JSON representation."""
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 from enum import IntEnum
 from typing import Final, Protocol
@@ -10,6 +10,7 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_message
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.doctor.pages import MANUAL, page_of
+lazy from etcdpy.operations.doctor.observations import SeenMember
 
 _BEFORE_COMMAND: Final = ": etcdpyctl "
 
@@ -148,6 +149,10 @@ def _finding_json(finding: Finding, command: str) -> dict[str, object]:
 
 def _safe_fields(fields: dict[str, object]) -> dict[str, object]:
     return {name: safe_text(value) if isinstance(value, str) else value for name, value in fields.items()}
+
+
+def labels_of(members: Iterable[SeenMember]) -> str:
+    return ", ".join(member.label for member in members)
 
 
 def safe_text(text: str) -> str:

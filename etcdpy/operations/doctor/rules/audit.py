@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from etcdpy.operations.doctor.report import Finding, Severity
+from etcdpy.operations.doctor.report import Finding, Severity, labels_of
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
 lazy from etcdpy.operations.doctor.observations import Observations, SeenMember
 
@@ -28,12 +28,8 @@ def check_audit(seen: Observations) -> Iterator[Finding]:
         yield Finding(
             Severity.WARNING,
             "partial-audit",
-            f"Requests are audited on {_labels(auditing)}, but not on {_labels(others)}.",
+            f"Requests are audited on {labels_of(auditing)}, but not on {labels_of(others)}.",
             "A member records only the requests that it receives, so set --audit-log-path on all. "
             "etcd has no audit log.",
             tuple(member.id for member in others),
         )
-
-
-def _labels(members: list[SeenMember]) -> str:
-    return ", ".join(member.label for member in members)

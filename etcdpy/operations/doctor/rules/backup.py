@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Final
 
 from etcdpy.foundation.durations import duration_text, parse_duration
-from etcdpy.operations.doctor.report import Finding, Severity
+from etcdpy.operations.doctor.report import Finding, Severity, labels_of
 from etcdpy.operations.doctor.rules.quorum import MemberState, state_of
 from etcdpy.operations.doctor.rules.remedies import START_RESULT
 lazy from etcdpy.operations.doctor.observations import Backup, Observations, SeenMember
@@ -76,7 +76,7 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
             tuple(member.id for member, _ in current),
         )
     elif failing := _failing_uploaders(current):
-        text = f"Uploads fail on {_labels(failing)}, and no other member makes them."
+        text = f"Uploads fail on {labels_of(failing)}, and no other member makes them."
         ids = tuple(member.id for member in failing)
         yield Finding(Severity.WARNING, "backup-failing", text, _CHECK_THE_STORE, ids)
     archivers = [member for member in seen.members if member.backup or is_backup_learner(member, seen)]
@@ -84,7 +84,7 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
         yield Finding(
             Severity.WARNING,
             "backup-stopped",
-            f"New changes are not archived, because they do not reach {_labels(archivers)}.",
+            f"New changes are not archived, because they do not reach {labels_of(archivers)}.",
             "Bring the member back. The archive then continues, with a gap if the outage was long.",
             tuple(member.id for member in archivers),
         )
@@ -157,8 +157,8 @@ def _check_files(seen: Observations) -> Iterator[Finding]:
         yield Finding(
             Severity.WARNING,
             "backup-damaged",
-            f"A file of the backup is missing or damaged (found by {_labels(damaged)}), so the newest state "
-            "may not be restorable.",
+            f"A file of the backup is missing or damaged (found by {labels_of(damaged)}), so the newest "
+            "state may not be restorable.",
             "The members upload a new base. If this persists, fix the error in the log line `backup failed`, "
             "and save a snapshot meanwhile. Delete nothing from the archive.",
             tuple(member.id for member in damaged),
@@ -170,7 +170,7 @@ def _check_files(seen: Observations) -> Iterator[Finding]:
             Severity.WARNING,
             "backup-lost-files",
             f"Within the last day, files of the backup or the whole archive were missing or damaged "
-            f"(reported by {_labels(found)}). Earlier moments may be lost.",
+            f"(reported by {labels_of(found)}). Earlier moments may be lost.",
             "Check that the archive's volume is mounted on each member: otherwise the new files are on the "
             "member's own disk. `etcdpyutl backup list URL` shows what can be restored.",
             tuple(member.id for member in found),
@@ -219,9 +219,9 @@ def _describe_uploads(age_s: int, current: list[tuple[SeenMember, Backup]]) -> I
     """Name the members that upload, and those that fail to. A member is an uploader as soon as it tries."""
     working = [member for member, backup in current if backup.is_uploader and not backup.is_upload_failing]
     if working and not _is_lagging(age_s, current):  # an upload that hangs has not failed yet
-        yield f"Uploads come from {_labels(working)}."
+        yield f"Uploads come from {labels_of(working)}."
     if failing := [member for member, backup in current if backup.is_upload_failing]:
-        yield f"Uploads fail on {_labels(failing)}; the log line `backup failed` has the error."
+        yield f"Uploads fail on {labels_of(failing)}; the log line `backup failed` has the error."
 
 
 def _failing_uploaders(current: list[tuple[SeenMember, Backup]]) -> list[SeenMember]:
@@ -250,7 +250,3 @@ def _current_backups(seen: Observations) -> list[tuple[SeenMember, Backup]]:
         for member in seen.members
         if member.backup is not None and state_of(member, seen) in _UP_TO_DATE
     ]
-
-
-def _labels(members: list[SeenMember]) -> str:
-    return ", ".join(member.label for member in members)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from etcdpy.operations.doctor.observations import Hash
-from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked, labels_of
 from etcdpy.operations.doctor.rules.backup import is_read_replica
 from etcdpy.operations.doctor.rules.disagreement import CHOOSE_AND_REPLACE, reported_differences
 from etcdpy.operations.doctor.rules.identity import refused_members
@@ -137,7 +137,7 @@ def _different_data(text: str, by_value: Mapping[int, list[SeenMember]]) -> Find
 def _describe_sides(groups: Iterable[list[SeenMember]]) -> tuple[str, tuple[int, ...]]:
     """Return the names of the sides, and the ids of the members outside of the largest one."""
     sides = sorted(groups, key=_count_voters, reverse=True)
-    names = " against ".join(", ".join(member.label for member in side) for side in sides)
+    names = " against ".join(labels_of(side) for side in sides)
     has_majority = _count_voters(sides[0]) > _count_voters(sides[1])
     return names, tuple(member.id for side in sides[has_majority:] for member in side)
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import Final
 
-from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked, labels_of
 from etcdpy.operations.doctor.rules.quorum import (
     MemberState,
     find_quorum,
@@ -163,7 +163,7 @@ def check_histories(seen: Observations) -> Iterator[Finding]:
     yield Finding(
         Severity.WARNING if find_quorum(seen).is_confirmed and not is_serving else Severity.FAILING,
         "different-histories",
-        f"Other members refuse {', '.join(member.label for member in refused)}: their data is from different "
+        f"Other members refuse {labels_of(refused)}: their data is from different "
         "clusters that were bootstrapped or restored with the same flags.",
         f"Decide which data is right; none was deleted. {KEEP_ONE}",
         tuple(member.id for member in refused),

@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Iterator
 from itertools import combinations
 
-from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked, labels_of
 from etcdpy.operations.doctor.rules.identity import refused_members
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, dials, is_isolated
 from etcdpy.operations.doctor.rules.quorum import MemberState, state_of
@@ -38,7 +38,7 @@ def check_links(seen: Observations) -> Iterator[Finding | Unchecked]:
             yield Finding(Severity.WARNING, "broken-link", text, remedy, (pair[0].id, pair[1].id))
     silent = [member for member in connected if not member.metrics]
     if len(silent) > 1:
-        names = ", ".join(member.label for member in silent)
+        names = labels_of(silent)
         yield Unchecked(f"the connections between {names}", "their metrics were not read")
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from etcdpy.config.shared_flags import SHARED_FLAGS
-from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked, labels_of
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.volumes import quota_bytes
 lazy from etcdpy.operations.doctor.observations import Observations, SeenMember
@@ -40,9 +40,7 @@ def _compare(members: list[SeenMember]) -> Iterator[Finding | Unchecked]:
     for name, by_value in values.items():
         if len(by_value) > 1:
             groups = sorted(by_value.items(), key=lambda pair: -len(pair[1]))
-            shown = "; ".join(
-                f"{value} on {', '.join(member.label for member in same)}" for value, same in groups
-            )
+            shown = "; ".join(f"{value} on {labels_of(same)}" for value, same in groups)
             yield Finding(
                 Severity.WARNING,
                 "different-flags",
