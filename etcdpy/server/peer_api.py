@@ -249,7 +249,7 @@ class PeerApi:
             if error is not None:
                 done(500, f"failed linearized read: {error_text(error)}".encode())
             else:
-                enabled = self.member.state.membership.downgrade is not None
+                enabled = self.member.state.membership.downgrade_target is not None
                 done(200, b"true" if enabled else b"false")
 
         self.member.confirm_read(confirmed)

@@ -111,7 +111,7 @@ def test_writes_are_refused_when_too_many_wait(tmp_path: Path, monkeypatch: pyte
 
 
 def test_downgrade_without_a_cluster_version_is_refused() -> None:
-    membership = SimpleNamespace(cluster_version=None, downgrade=None)
+    membership = SimpleNamespace(cluster_version=None, downgrade_target=None)
     member = SimpleNamespace(
         confirm_read=lambda done: done(None),
         state=SimpleNamespace(membership=membership),

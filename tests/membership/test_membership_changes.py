@@ -18,7 +18,6 @@ from etcdpy.state.cluster.member import (
 )
 from etcdpy.state.cluster.membership import (
     CorruptMembership,
-    Downgrade,
     MemberExists,
     MemberNotFound,
     MemberNotLearner,
@@ -154,10 +153,10 @@ def test_cluster_version_and_downgrade_are_stored(membership: Membership, bucket
     }
     loaded = Membership(buckets)
     assert loaded.cluster_version == Version(3, 6)
-    assert loaded.downgrade == Downgrade(Version(3, 5))
+    assert loaded.downgrade_target == Version(3, 5)
     membership.set_downgrade(None)
     assert buckets.rows[Bucket.CLUSTER][b"downgrade"] == b'{"target-version":"","enabled":false}'
-    assert Membership(buckets).downgrade is None
+    assert Membership(buckets).downgrade_target is None
     with pytest.raises(BadVersion):
         membership.set_cluster_version("3")
 

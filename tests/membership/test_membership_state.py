@@ -64,7 +64,7 @@ def test_a_snapshot_without_a_version_keeps_the_version_and_the_downgrade(bucket
     membership.replace(ClusterState(members))
     for one in (membership, Membership(buckets)):
         assert one.state() == ClusterState(members, frozenset(), Version(3, 6))
-        assert one.downgrade.target == Version(3, 5)
+        assert one.downgrade_target == Version(3, 5)
 
 
 def test_a_dump_omits_empty_attributes() -> None:

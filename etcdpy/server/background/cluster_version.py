@@ -57,7 +57,7 @@ class VersionMonitor:
         elif now >= self._due_at and not self._is_checking:
             self._due_at = now + CHECK_INTERVAL_S
             self._maybe_poll(now)
-        elif self._downgrade_interval_s > 0 and self._member.state.membership.downgrade is not None:
+        elif self._downgrade_interval_s > 0 and self._member.state.membership.downgrade_target is not None:
             self._check_downgrade(now)
 
     def _maybe_poll(self, now: float) -> None:
@@ -72,7 +72,7 @@ class VersionMonitor:
         """Return a value that changes whenever a poll could lead to another decision."""
         membership = self._member.state.membership
         connected = {record.id: self._connections.active_since(record.id) for record in membership.members}
-        return membership.cluster_version, membership.downgrade, connected
+        return membership.cluster_version, membership.downgrade_target, connected
 
     def _check_downgrade(self, now: float) -> None:
         if now >= self._downgrade_due_at and not self._is_ending_downgrade:
@@ -81,10 +81,10 @@ class VersionMonitor:
 
     def _maybe_end_downgrade(self, versions: Mapping[int, Version | None]) -> None:
         """End the downgrade if all members run the target release."""
-        job = self._member.state.membership.downgrade
-        if job is None or self._is_ending_downgrade or not self._member.is_leader:
+        wanted = self._member.state.membership.downgrade_target
+        if wanted is None or self._is_ending_downgrade or not self._member.is_leader:
             return
-        target = job.target.without_patch
+        target = wanted.without_patch
         if any(version is None or version.without_patch != target for version in self._with_own(versions)):
             return
         self._member.log.info("the cluster has been downgraded", **{"cluster-version": target.short})
@@ -105,10 +105,7 @@ class VersionMonitor:
     def _maybe_propose(self, versions: Mapping[int, Version | None]) -> None:
         membership = self._member.state.membership
         lowest = minimum_version(self._with_own(versions))
-        job = membership.downgrade
-        wanted = decide_cluster_version(
-            membership.cluster_version, lowest, None if job is None else job.target
-        )
+        wanted = decide_cluster_version(membership.cluster_version, lowest, membership.downgrade_target)
         if wanted is None and not self._has_announced and membership.may_include_3_5:
             wanted = membership.cluster_version
         if wanted is None and self._are_all_known(versions):

@@ -49,7 +49,7 @@ class StatusReport:
             backend.live_bytes,
             state.quota.limit_bytes,
             membership.cluster_version,
-            membership.downgrade,
+            membership.downgrade_target,
             _alarm_texts(state) if state.alarms.active else (),
             _damage_texts(state) if state.damage.opponents or not state.damage.is_healthy else (),
         )
@@ -75,11 +75,11 @@ class StatusReport:
             storageVersion=storage_version(state),
             dbSizeQuota=state.quota.limit_bytes,
         )
-        job = state.membership.downgrade
+        target = state.membership.downgrade_target
         response.downgradeInfo.SetInParent()
-        if job is not None:
+        if target is not None:
             response.downgradeInfo.enabled = True
-            response.downgradeInfo.targetVersion = str(job.target)
+            response.downgradeInfo.targetVersion = str(target)
         return response
 
 

@@ -54,11 +54,11 @@ def _refusal(membership: Membership, target: Version) -> ServerError | None:
         return ClusterVersionUnavailable()
     if target != membership.cluster_version.previous_minor:
         return InvalidDowngradeTargetVersion()
-    return None if membership.downgrade is None else DowngradeInProcess()
+    return None if membership.downgrade_target is None else DowngradeInProcess()
 
 
 def _cancel(member: Member, done: Done) -> None:
-    if member.state.membership.downgrade is None:
+    if member.state.membership.downgrade_target is None:
         # etcd logs this as a rejected request and returns success to the client.
         member.log.warn("reject downgrade request", error="no inflight downgrade job")
         _respond(member, done, Result())

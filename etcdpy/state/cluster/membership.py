@@ -15,7 +15,7 @@ the entry that is being applied.
 
 import json
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Protocol
 
 from etcdpy.proto.names import printable_name
@@ -117,13 +117,6 @@ class MembershipObserver(Protocol):
         """Called after the cluster version has been set."""
 
 
-@dataclass(frozen=True, slots=True)
-class Downgrade:
-    """A downgrade in progress, with its target version."""
-
-    target: Version
-
-
 class Membership:
     """The membership in memory. Every change is also written to the backend."""
 
@@ -134,7 +127,7 @@ class Membership:
         self._members: dict[int, MemberRecord] = {}
         self._removed: set[int] = set()
         self.cluster_version: Version | None = None
-        self.downgrade: Downgrade | None = None
+        self.downgrade_target: Version | None = None
         self._joining_id = 0
         self._expected_ids: frozenset[int] = frozenset()
         self._deferred: dict[int, MemberRecord] = {}
@@ -278,7 +271,7 @@ class Membership:
 
     def set_downgrade(self, target: str | None) -> None:
         """Start a downgrade to `target`, or end the downgrade if `target` is None."""
-        self.downgrade = None if target is None else Downgrade(Version.parse(target))
+        self.downgrade_target = None if target is None else Version.parse(target)
         fields = {"target-version": target or "", "enabled": target is not None}
         self._buckets.put(Bucket.CLUSTER, DOWNGRADE_KEY, go_json(fields))
 
@@ -317,7 +310,7 @@ class Membership:
             self._removed = {parse_id(key.decode()) for key, _ in self._buckets.items(Bucket.MEMBERS_REMOVED)}
             version = self._buckets.get(Bucket.CLUSTER, CLUSTER_VERSION_KEY)
             self.cluster_version = None if version is None else Version.parse(version.decode())
-            self.downgrade = decode_downgrade(self._buckets.get(Bucket.CLUSTER, DOWNGRADE_KEY))
+            self.downgrade_target = decode_downgrade(self._buckets.get(Bucket.CLUSTER, DOWNGRADE_KEY))
         except ValueError as error:
             raise CorruptMembership(f"membership in the backend: {error}") from error
 
@@ -325,7 +318,9 @@ class Membership:
     def is_too_new(self) -> bool:
         """Whether the cluster version is above this release's, which might misinterpret the data."""
         own = Version.parse(ETCD_VERSION).without_patch
-        return self.cluster_version is not None and self.downgrade is None and self.cluster_version > own
+        return (
+            self.cluster_version is not None and self.downgrade_target is None and self.cluster_version > own
+        )
 
     def replace(self, state: ClusterState) -> None:
         """Replace the members and the version, and add the ids of removed members. Keep any downgrade."""
@@ -397,7 +392,7 @@ def quorum(size: int) -> int:
     return size // 2 + 1
 
 
-def decode_downgrade(data: bytes | None) -> Downgrade | None:
+def decode_downgrade(data: bytes | None) -> Version | None:
     if data is None:
         return None
     fields = json.loads(data)
@@ -408,4 +403,4 @@ def decode_downgrade(data: bytes | None) -> Downgrade | None:
     target = fields.get("target-version")
     if not isinstance(target, str):
         raise BadVersion(f"downgrade target is {target!r}")
-    return Downgrade(Version.parse(target))
+    return Version.parse(target)

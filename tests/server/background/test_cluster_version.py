@@ -21,7 +21,7 @@ class OneMember:
         self.log = SimpleNamespace(info=self._log)
         self.lines: list[tuple[str, dict[str, str]]] = []
         self.announced: list[str] = []
-        self.membership: Any = SimpleNamespace(downgrade=None, members=[], may_include_3_5=True)
+        self.membership: Any = SimpleNamespace(downgrade_target=None, members=[], may_include_3_5=True)
         self.state = SimpleNamespace(membership=self.membership)
         self.set_version(version)
 

@@ -29,6 +29,7 @@ def test_a_request_is_judged_after_a_linearizable_read(action, version, is_runni
     request = pb.DowngradeRequest(action=action, version=version)
     handle_downgrade(member, request, lambda result: outcomes.append(result.error and type(result.error)))
     member.state.store.revision = 1
-    member.state.membership = Mock(cluster_version=Version(3, 7), downgrade=Mock() if is_running else None)
+    target = Version(3, 6) if is_running else None
+    member.state.membership = Mock(cluster_version=Version(3, 7), downgrade_target=target)
     member.confirm_read.call_args.args[0](None)
     assert outcomes == [outcome]
