@@ -380,13 +380,3 @@ def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project)
     assert "--recover --without=archive" in restore(project, source="--recover").stderr
     done = restore(project, "--choose=m1", source="--recover")
     assert done.returncode == 0, done.stderr
-
-
-@pytest.mark.parametrize("has_data", [True, False])
-def test_run_of_the_released_script_is_not_mixed_with_a_new_one(project, lost, has_data):
-    fill_volumes(project, *(lost.volumes if has_data else [None] * 3))
-    (project / "m1/member.restored").mkdir()
-    before = listing(project)
-    done = restore(project, source="--recover", ETCD_BACKUP_URL="none")
-    assert "stopped halfway" in done.stderr
-    assert listing(project) == before

@@ -208,16 +208,6 @@ def test_nothing_is_moved_after_someone_has_started_the_pods(tmp_path, lost):
     assert digest_of_files(*directories(space)) == before
 
 
-def test_volume_that_a_released_job_has_left_halfway_does_not_count_as_empty(tmp_path, lost, capsys):
-    space = FakeNamespace(tmp_path, *lost.volumes)
-    space.data_of(1).rename(space.data_of(1).with_name("data.moving-1"))
-    before = digest_of_files(space.data_of(0), space.data_of(2))
-    with pytest.raises(Stop):
-        space.recover()
-    assert "stopped halfway" in capsys.readouterr().out
-    assert digest_of_files(space.data_of(0), space.data_of(2)) == before
-
-
 def test_members_that_were_set_aside_name_the_script(tmp_path, lost):
     space = FakeNamespace(tmp_path, *lost.volumes[:2])
     assert interrupt(space, lambda words: "etcd-1-build-" in words[-1])

@@ -19,7 +19,7 @@ from etcdpy.foundation.paths import is_present, size_of
 from etcdpy.operations.backup.errors import BackupError, WrongKeyError
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.operations.offline.data_directory import resolve_layout
-from etcdpy.operations.recover.arguments import SNAPSHOT, check_no_earlier_run, choice_command, is_url
+from etcdpy.operations.recover.arguments import SNAPSHOT, choice_command, is_url
 from etcdpy.operations.recover.description import DescriptionSource, is_description
 from etcdpy.operations.recover.recovery import AuthenticationIsOff
 from etcdpy.server.core.origin import ORIGIN_NAME
@@ -52,7 +52,6 @@ def recover_cluster(members: Sequence[str], options: Options) -> None:
     sources: list[str] = []
     chosen = ""
     try:
-        check_no_earlier_run((), _for_recover(members, chosen, options))  # such members look empty
         if "go-back" not in options.given:
             sources, chosen = _select(_find_candidates(members, options), options)
         elif flags := sorted(options.given & {"recover", "snapshot", "without", "time", "revision", "index"}):

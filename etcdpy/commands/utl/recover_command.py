@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from etcdpy.operations.invocation.errors import EXIT_BAD_FEATURE, CommandError
 from etcdpy.operations.offline.data_directory import resolve_layout
-from etcdpy.operations.recover.arguments import bad_argument, check_no_earlier_run, is_url, without_empty
+from etcdpy.operations.recover.arguments import bad_argument, is_url, without_empty
 from etcdpy.operations.recover.forms import build_elsewhere, change_in_place, preview
 from etcdpy.operations.recover.report import RecoveryReport
 from etcdpy.operations.salvage.source import check_bump
@@ -15,7 +15,6 @@ lazy from etcdpy.operations.invocation.options import Options
 def recover(words: Sequence[str], options: Options) -> None:
     """Build a single member from the source that has the writes of all others. Raises CommandError."""
     names = list(dict.fromkeys(words))
-    check_no_earlier_run(names, options)
     _check_flags(names, options)
     layout = resolve_layout(options.text("data-dir"), options.text("wal-dir"))
     report = RecoveryReport(

@@ -22,10 +22,6 @@ def as_value_error() -> Iterator[None]:
 
 def encode(value: object) -> Any:
     """Return a `LogTail`, a `Record` or a `MemberReport` as a JSON value."""
-    if isinstance(value, Record) and value.only_reports:
-        # 0.9.0 ignores `only_reports`, and would fence the clusters in the usual fields.
-        reported = {"histories": encode(value.histories), "member_ids": encode(value.member_ids)}
-        return encode(value.in_force) | {"only_reports": True, "reported": reported}
     if isinstance(value, LogTail | Record | MemberReport):
         return {field.name: encode(getattr(value, field.name)) for field in fields(value)}
     if isinstance(value, tuple | frozenset):
@@ -63,7 +59,7 @@ def decode_record(values: Fields) -> Record:
         return Record(
             int(values["revision"]), histories, member_ids=frozenset(map(int, values["member_ids"]))
         )
-    named = values.get("reported", values)
+    named = values.get("reported", values)  # where 0.11.0 has the ids of a record that only reports
     return Record(
         revision=int(values["revision"]),
         histories=frozenset(map(_decode_history, named["histories"])),

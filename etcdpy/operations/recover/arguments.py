@@ -23,7 +23,6 @@ from etcdpy.operations.offline.new_cluster import read_member_flags
 from etcdpy.operations.recover.exchange import earlier_copies, find_own_data, is_empty_joiner
 from etcdpy.operations.recover.replaced import Replaced, is_same_place
 from etcdpy.operations.salvage.source import check_apart, check_source
-from etcdpy.server.startup.bootstrap import MOVING_PATTERN, list_renamed
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_exchange
 from etcdpy.state.cluster.urls import parse_initial_cluster
 from etcdpy.storage import wal
@@ -32,8 +31,6 @@ lazy from etcdpy.operations.recover.directory import DirectorySource
 lazy from etcdpy.server.startup.bootstrap import Layout
 lazy from etcdpy.state.cluster.bootstrap import Cluster
 
-# Where `restore.sh` of 0.7.0 keeps the new data while it renames the old.
-RESTORED_NAME = "member.restored"
 # The name of the source that `recover-cluster --snapshot` gives. Its path may be /dev/stdin.
 SNAPSHOT = "snapshot"
 
@@ -80,22 +77,6 @@ def check_is_data_directory(layout: Layout, options: Options) -> None:
         raise bad_argument(
             f"{path} {problem}. Check the path. If the member has lost its data, add --new-disk"
         )
-
-
-def check_no_earlier_run(names: Sequence[str], options: Options) -> None:
-    """Refuse members whose data a script or Job of 0.7.0 or earlier has left halfway.
-
-    Those moved data by themselves, so such a member looks empty although its data is the newest.
-    """
-    if names and not options.is_set("in-place"):
-        return  # that is how they call this command
-    for name in filter(None, [options.text("data-dir"), *options.texts("other-member")]):
-        data_dir = Path(name).absolute()
-        moved = list_renamed(data_dir, MOVING_PATTERN)
-        if left := [*list_directory(data_dir, RESTORED_NAME), *moved]:
-            raise CommandError(
-                f"{left[0]}: the script or Job of an earlier release has stopped halfway. Run that one again"
-            )
 
 
 def without_empty(names: Sequence[str]) -> list[str]:

@@ -41,13 +41,12 @@ from etcdpy.operations.offline.data_directory import (
     future_owner,
     has_member_data,
     nearest_existing,
-    resolve_layout,
 )
 from etcdpy.operations.offline.lock import lock_for_reading
 from etcdpy.operations.offline.ownership import hand_over, hand_over_tree
 from etcdpy.operations.offline.stopped_member import read_member_quickly
 from etcdpy.server.startup import crash_note
-from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, list_renamed, make_directories
+from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
 from etcdpy.server.startup.unfinished_recovery import (
     JOURNAL_NAME,
     RESUME_NAME,
@@ -59,6 +58,7 @@ from etcdpy.storage import wal
 KEPT_PREFIX: Final = "member.before"
 _STAGED: Final = f"{STAGING_NAME}/{MEMBER_DIRECTORY}"
 _MARK_NAMES: Final = (SET_ASIDE_NAME, RESUME_NAME)
+# A journal of 0.11.0 can also name a copy beside the data directory.
 _KEPT_NAME: Final = re.compile(r"member\.before[^/]*|\.\./[^/]+\.before-[^/]+/member")
 
 
@@ -172,12 +172,10 @@ class Exchange:
         """Return the names of the earlier copies that a member can go back to, newest first."""
         snap, log = self._parts
         names = sorted((path.name for path in list_directory(snap.home, f"{KEPT_PREFIX}*")), reverse=True)
-        names += [path.name for path in _copies_beside(self._layout)]
         return [
             name
             for name in names
-            if is_directory(snap.inside(_place_of(name)))
-            and any(list_directory(log.inside(_place_of(name)), "*.wal"))
+            if is_directory(snap.inside(name)) and any(list_directory(log.inside(name), "*.wal"))
         ]
 
     @property
@@ -185,13 +183,13 @@ class Exchange:
         return wal.exists(self._layout.wal_dir)
 
     def log_of(self, copy_name: str) -> Path:
-        return self._parts[1].inside(_place_of(copy_name))
+        return self._parts[1].inside(copy_name)
 
     def go_back(self, copy_name: str, kept_name: str, command: str) -> None:
         """Exchange the data with one of the `usable_copies`."""
         with DeferredSignals():
             self.clean()
-            self._finish(self._begin(_place_of(copy_name), kept_name, command))
+            self._finish(self._begin(copy_name, kept_name, command))
 
     def set_aside(self, kept_name: str, command: str) -> None:
         """Exchange the data with none."""
@@ -333,7 +331,6 @@ def earlier_copies(layout: Layout) -> list[Layout]:
         log = next((home / name / "wal" for home in homes if is_directory(home / name / "wal")), None)
         place = place or layout.data_dir / name
         copies.append(MemberLayout(place, log or place / "wal"))
-    copies += (resolve_layout(str(path), "") for path in _copies_beside(layout))
     return [copy for copy in copies if _may_have_data(copy)]
 
 
@@ -341,9 +338,8 @@ def find_own_data(layout: Layout) -> Layout | None:
     """Return a member's data. If it has none, return the copy that waits for a recovery to end, if any."""
     if _may_have_data(layout) and not is_empty_joiner(layout):
         return layout
-    names = [read_set_aside(layout).kept_name, *(path.name for path in _copies_beside(layout))]
-    copies = {copy.data_dir.name: copy for copy in earlier_copies(layout)}
-    return next((copies[name] for name in names if name in copies), None)
+    kept_name = read_set_aside(layout).kept_name
+    return next((copy for copy in earlier_copies(layout) if copy.data_dir.name == kept_name), None)
 
 
 def is_empty_joiner(layout: Layout) -> bool:
@@ -353,16 +349,6 @@ def is_empty_joiner(layout: Layout) -> bool:
             member = read_member_quickly(layout)
             return member.snapshot is None and not member.entries
     return False
-
-
-def _copies_beside(layout: Layout) -> list[Path]:
-    """Return the whole data directories that the scripts and Jobs up to 0.7.0 have renamed, newest first."""
-    return list_renamed(layout.data_dir, ".before-*")[::-1]
-
-
-def _place_of(copy_name: str) -> str:
-    """Return the directory of a copy's `snap` and `wal`, relative to the data directory."""
-    return copy_name if copy_name.startswith(KEPT_PREFIX) else f"../{copy_name}/{MEMBER_DIRECTORY}"
 
 
 def _may_have_data(copy: Layout) -> bool:

@@ -157,9 +157,11 @@ def test_the_record_of_a_copy_is_reported_and_fences_nobody():
     assert rule.are_rivals(LEADING, copy)
 
 
-def test_the_record_of_a_copy_names_no_cluster_in_the_fields_that_0_9_0_knows():
+def test_the_stored_record_of_a_copy_from_0_11_0_is_read_whole():
     fields = codec.encode(OF_COPY)
-    assert [fields[name] for name in ("histories", "member_ids", "peer_urls", "archived")] == [[]] * 4
+    reported = {name: fields[name] for name in ("histories", "member_ids")}
+    stored = fields | {"histories": [], "member_ids": [], "reported": reported}
+    assert codec.decode_record(stored) == OF_COPY
 
 
 def test_member_ids_make_rivals_only_if_the_cluster_id_is_unknown():
