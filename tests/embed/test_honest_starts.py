@@ -56,7 +56,7 @@ def test_a_new_volume_may_have_other_files(config):
 
 def test_the_leftovers_of_a_restore_do_not_stop_a_member_with_data(config):
     write(config)
-    create(config.data_dir, "etcdpyutl.tmp", "recovered/member", "member.before-1", "../data.moving-1")
+    create(config.data_dir, "etcdpyutl.tmp", "recovered/member", "member.before-1")
     assert write(config) == 3
 
 

@@ -196,10 +196,6 @@ def check_is_usable(where: Layout) -> None:
                 f"{where.data_dir} has no member, but {name} data: move {prepared} into it, or move "
                 f"{prepared.parent} away to start without data"
             )
-    if moved := list_renamed(where.data_dir, MOVING_PATTERN):
-        raise DataDirectoryError(
-            f"a recovery was interrupted after it had moved the data to {moved[0]}. Run its Job again"
-        )
 
 
 def list_renamed(data_dir: Path, pattern: str) -> list[Path]:

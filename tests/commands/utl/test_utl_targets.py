@@ -65,17 +65,6 @@ def test_no_empty_member_starts_beside_restored_data_that_is_not_in_place(tmp_pa
         check_is_usable(resolve_layout(str(tmp_path), ""))
 
 
-def test_no_empty_member_starts_while_a_job_has_moved_its_data_aside(tmp_path):
-    (tmp_path / "data[1].moving-1").mkdir()
-    layout = resolve_layout(str(tmp_path / "data[1]"), "")
-    with pytest.raises(DataDirectoryError, match="Run its Job again"):
-        check_is_usable(layout)
-    check_is_usable(resolve_layout(str(tmp_path / "other"), ""))
-    with staged(layout):
-        pass
-    check_is_usable(layout)
-
-
 @pytest.fixture
 def refused_rename(monkeypatch):
     """A rename to `db` fails after it has deleted its target, as on SMB."""
