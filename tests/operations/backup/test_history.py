@@ -84,6 +84,8 @@ def test_a_large_deletion_is_one_row_and_its_command_undoes_only_that(scene):
     assert words[-1] == f"--revert={deleted}"
     scene.put(k0003="later")
     scene.run(*words[1:], "--yes", code=1)  # k0003 is a conflict
+    assert scene.keys == {"k0003": "later"}
+    scene.run(*words[1:], "--yes", "--skip-modified")
     assert scene.keys == before | {"k0003": "later"}
 
 

@@ -136,7 +136,7 @@ def test_only_an_early_revocation_is_certain(start, url):
     rows = history(scene, f"--from-backup={url}")["rows"]
     assert [row[1:] for row in rows[::2]] == [("expire-or-revoke", "short"), ("revoke", "long")]
     text = history_text(scene, f"--from-backup={url}")
-    assert all(part in text for part in ("lease expired or revoked", "lease revoked", "skips keys"))
+    assert all(part in text for part in ("lease expired or revoked", "lease revoked", "cannot restore"))
 
 
 def test_the_cluster_supplies_what_the_archive_lacks(start, url, tmp_path):
