@@ -11,7 +11,6 @@ from typing import Final
 from etcdpy.api.v2.store import StoreFault, V2Action, V2Error, V2Event, V2Store, dump
 from etcdpy.api.v2.store.dump import import_dump
 from etcdpy.api.v2.store.requests import apply_request
-from etcdpy.api.v2.store.rows import V2Rows
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.raft.messages import ConfChange, ConfChangeType
 from etcdpy.server.base.extension import Extension
@@ -45,7 +44,7 @@ class V2Extension(Extension):
         super().__init__(buckets, membership)
         watchers = replaced.store.watchers if isinstance(replaced, V2Extension) else None
         # The clock is only used to compute the remaining TTL in responses.
-        self.store: V2Store = V2Store(V2Rows(buckets), time_ns, watchers)
+        self.store: V2Store = V2Store(buckets, time_ns, watchers)
         self._sync_at = 0.0
         membership.observer = self
 
@@ -72,7 +71,7 @@ class V2Extension(Extension):
 
     @staticmethod
     def import_snapshot(data: bytes, buckets: BucketWriter) -> None:
-        import_dump(data, V2Rows(buckets))
+        import_dump(data, buckets)
 
     # `MembershipObserver` callbacks.
 

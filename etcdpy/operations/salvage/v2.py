@@ -7,7 +7,7 @@ from typing import Final
 
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.api.v2.store.node import Node
-from etcdpy.api.v2.store.rows import META_KEY, RowWriter, V2Rows
+from etcdpy.api.v2.store.rows import META_KEY, RowWriter
 from etcdpy.operations.offline.stopped_member import MemoryBuckets, replay_into
 from etcdpy.server.base.extension import CorruptExtension
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
@@ -98,7 +98,7 @@ def _readable_rows(*versions: Rows) -> Rows:
             if path not in nodes or not nodes[path].is_dir:
                 nodes[path] = Node(path, index, index, value=None, parent=None)
     memory = MemoryBuckets()
-    writer = RowWriter(V2Rows(memory))
+    writer = RowWriter(memory)
     for path in sorted(nodes):  # a directory precedes its children
         writer.save_node(nodes[path])
     writer.save_index(index)

@@ -32,13 +32,13 @@ class MemoryRows:
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}
 
-    def put(self, key: bytes, value: bytes) -> None:
+    def put(self, bucket, key: bytes, value: bytes) -> None:
         self.rows[key] = value
 
-    def delete(self, key: bytes) -> None:
+    def delete(self, bucket, key: bytes) -> None:
         del self.rows[key]
 
-    def items(self) -> Iterator[tuple[bytes, bytes]]:
+    def items(self, bucket) -> Iterator[tuple[bytes, bytes]]:
         return iter(sorted(self.rows.items()))
 
 

@@ -15,7 +15,7 @@ from unittest import mock
 from etcdpy import embed
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.v2.extension import encode_entry as encode_v2
-from etcdpy.api.v2.store.rows import V2Rows, read_rows
+from etcdpy.api.v2.store.rows import read_rows
 from etcdpy.client import Client
 from etcdpy.config.settings import Config
 from etcdpy.operations.offline.data_directory import resolve_layout
@@ -148,7 +148,7 @@ def serve(data: Path, *, snapshot: Path | None = None, **settings: Any) -> Serve
                 state.auth.is_enabled,
                 dict(state.backend.items(Bucket.AUTH_USERS)),
                 dict(state.backend.items(Bucket.AUTH_ROLES)),
-                {node.path: node.value for node in read_rows(V2Rows(state.backend))[1]},
+                {node.path: node.value for node in read_rows(state.backend)[1]},
             )
             if snapshot is not None:
                 await asyncio.to_thread(

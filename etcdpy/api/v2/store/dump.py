@@ -20,10 +20,11 @@ from etcdpy.api.v2.store.events import (
 from etcdpy.api.v2.store.history import CAPACITY
 from etcdpy.api.v2.store.node import Node
 from etcdpy.api.v2.store.requests import KEYS_ROOT
-from etcdpy.api.v2.store.rows import RowWriter, V2Rows
+from etcdpy.api.v2.store.rows import RowWriter
 from etcdpy.state.cluster.member import MalformedMember, go_json, load_object
 from etcdpy.state.cluster.v2_format import ClusterState, MalformedStore, store_json
 lazy from etcdpy.api.v2.store.store import V2Store
+lazy from etcdpy.state.cluster.membership import BucketWriter
 
 # Lowest index written to a dump. Zero would mean that the store has never been written to.
 INDEX_MIN = 1
@@ -88,7 +89,7 @@ def _history_fields(store: V2Store) -> dict[str, object]:
     }
 
 
-def import_dump(data: bytes, rows: V2Rows) -> None:
+def import_dump(data: bytes, buckets: BucketWriter) -> None:
     """Write the keys, the index and the history of a dump into an empty bucket.
 
     Raises:
@@ -96,7 +97,7 @@ def import_dump(data: bytes, rows: V2Rows) -> None:
     """
     try:
         fields = load_object(data)
-        writer = RowWriter(rows)
+        writer = RowWriter(buckets)
         index = read_integer(fields, "CurrentIndex")
         for node in _read_nodes(fields):
             writer.save_node(node)

@@ -5,7 +5,6 @@ children, and the path length is not limited by the maximum database key size.
 """
 
 import json
-from collections.abc import Iterator
 
 from etcdpy.api.v2.store.events import MalformedEvent, V2Event, parse_event
 from etcdpy.api.v2.store.node import Node
@@ -23,28 +22,11 @@ class CorruptRows(CorruptExtension):
     """The rows of the bucket are malformed or inconsistent."""
 
 
-class V2Rows:
-    """The backend bucket that holds the v2 store."""
-
-    def __init__(self, buckets: BucketWriter) -> None:
-        self._buckets = buckets
-
-    def put(self, key: bytes, value: bytes) -> None:
-        self._buckets.put(Bucket.V2, key, value)
-
-    def delete(self, key: bytes) -> None:
-        self._buckets.delete(Bucket.V2, key)
-
-    def items(self) -> Iterator[tuple[bytes, bytes]]:
-        """Return all rows in the order of their keys."""
-        return self._buckets.items(Bucket.V2)
-
-
 class RowWriter:
     """Writes each change of the store to the bucket."""
 
-    def __init__(self, rows: V2Rows, next_row: int = 1) -> None:
-        self._rows = rows
+    def __init__(self, buckets: BucketWriter, next_row: int = 1) -> None:
+        self._buckets = buckets
         self._next_row = next_row
 
     def save_node(self, node: Node) -> None:
@@ -54,23 +36,23 @@ class RowWriter:
             self._next_row += 1
         value = None if node.is_dir else node.value
         fields = [node.path, node.created_index, node.modified_index, node.expire_ns, value]
-        self._rows.put(_NODE + node.row.to_bytes(8, "big"), go_json(fields))
+        self._buckets.put(Bucket.V2, _NODE + node.row.to_bytes(8, "big"), go_json(fields))
 
     def delete_node(self, node: Node) -> None:
-        self._rows.delete(_NODE + node.row.to_bytes(8, "big"))
+        self._buckets.delete(Bucket.V2, _NODE + node.row.to_bytes(8, "big"))
 
     def save_event(self, event: V2Event, dropped: V2Event | None) -> None:
         """Write a new event and its index, and delete the event that the history has dropped."""
-        self._rows.put(_EVENT + event.index.to_bytes(8, "big"), go_json(event.fields()))
+        self._buckets.put(Bucket.V2, _EVENT + event.index.to_bytes(8, "big"), go_json(event.fields()))
         if dropped is not None:
-            self._rows.delete(_EVENT + dropped.index.to_bytes(8, "big"))
+            self._buckets.delete(Bucket.V2, _EVENT + dropped.index.to_bytes(8, "big"))
         self.save_index(event.index)
 
     def save_index(self, index: int) -> None:
-        self._rows.put(META_KEY, go_json({"index": index, "nextRow": self._next_row}))
+        self._buckets.put(Bucket.V2, META_KEY, go_json({"index": index, "nextRow": self._next_row}))
 
 
-def read_rows(rows: V2Rows) -> tuple[int, list[Node], list[V2Event], int]:
+def read_rows(buckets: BucketWriter) -> tuple[int, list[Node], list[V2Event], int]:
     """Return the index, the nodes in the order of creation, the events and the next free row number.
 
     The parents of the nodes are not set.
@@ -83,7 +65,7 @@ def read_rows(rows: V2Rows) -> tuple[int, list[Node], list[V2Event], int]:
     nodes: list[Node] = []
     events: list[V2Event] = []
     try:
-        for key, value in rows.items():
+        for key, value in buckets.items(Bucket.V2):
             fields = json.loads(value)
             if key == META_KEY:
                 index = int(fields["index"])

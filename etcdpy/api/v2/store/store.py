@@ -14,9 +14,10 @@ from etcdpy.api.v2.store.errors import StoreFault, V2Code, V2Error
 from etcdpy.api.v2.store.events import SECOND_NS, NodeView, V2Action, V2Event
 from etcdpy.api.v2.store.history import V2History
 from etcdpy.api.v2.store.node import Node
-from etcdpy.api.v2.store.rows import CorruptRows, RowWriter, V2Rows, read_rows
+from etcdpy.api.v2.store.rows import CorruptRows, RowWriter, read_rows
 from etcdpy.api.v2.store.stats import Stats
 from etcdpy.api.v2.store.watchers import V2Watcher, Watchers
+lazy from etcdpy.state.cluster.membership import BucketWriter
 
 # The root directories for membership data and for client keys.
 ROOTS = ("/0", "/1")
@@ -31,16 +32,18 @@ STALE_DEADLINES_MAX = 1000
 class V2Store:
     """A tree of keys, its history and its watchers."""
 
-    def __init__(self, rows: V2Rows, now_ns: Callable[[], int], watchers: Watchers | None = None) -> None:
+    def __init__(
+        self, buckets: BucketWriter, now_ns: Callable[[], int], watchers: Watchers | None = None
+    ) -> None:
         self._now_ns = now_ns
         self.watchers = Watchers() if watchers is None else watchers
         self.stats = Stats()
         self._root = Node("/", 0, 0, value=None, parent=None)
         for path in ROOTS:
             self._add_node(Node(path, 0, 0, value=None, parent=self._root))
-        self.index, nodes, events, next_row = read_rows(rows)
+        self.index, nodes, events, next_row = read_rows(buckets)
         self.history = V2History(events)
-        self._writer = RowWriter(rows, next_row)
+        self._writer = RowWriter(buckets, next_row)
         # Nodes with a TTL, and a heap of their deadlines. Outdated entries of the heap are skipped.
         self._expiring: set[Node] = set()
         self._deadlines: list[tuple[int, str, int, Node]] = []
