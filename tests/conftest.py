@@ -52,7 +52,7 @@ pytest.register_assert_rewrite(
     "tests.differential.compared_metrics",
     "tests.differential.error_cases",
     "tests.server.repair.damaged_cluster",
-    "tests.sim.quiet_cluster",
+    "tests.simulation.quiet_cluster",
     "tests.state.mvcc.damaging",
     "tests.storage.wal.segments",
 )

@@ -10,6 +10,10 @@ clients      read and write keys; `watchers`, `leases` and `bulk` add more clien
 operators    change members and users, compact, defragment and compare hashes
 backups      archivers with an unreliable store, and the checks of their archive
 memory_store that store: a backup archive in memory, with injected faults
+run          the command line, which runs many seeds
+mutations    deliberate bugs that the simulator must find; `scenarios` has the rare faults that some need
+
+The `test_*.py` files run a few seeds, and test the simulated parts. `quiet_cluster` is a helper of theirs.
 
 A simulation depends only on its seed. It runs the production member, and replaces only the client port,
 clock, event loop, threads, disk, database and network.

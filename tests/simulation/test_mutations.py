@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.sim.mutations import (
+from tests.simulation.mutations import (
     MUTATIONS,
     SCENARIO_MEMBERS,
     SCENARIO_SEEDS,
@@ -19,7 +19,7 @@ from tests.simulation.simulator import Simulator
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.sim.scenarios import Scenario
+    from tests.simulation.scenarios import Scenario
 
 pytestmark = [pytest.mark.release, pytest.mark.patches]
 

@@ -1,4 +1,4 @@
-"""Simulated clusters with random faults. `python -m tests.sim.run --help` runs more seeds."""
+"""Simulated clusters with random faults. `python -m tests.simulation.run --help` runs more seeds."""
 
 import os
 import subprocess
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.raft.messages import Entry, Ready
-from tests.sim import mutations, run
+from tests.simulation import mutations, run
 from tests.simulation.conditions import REPLICA_SEEDS, WITH_REPLICA
 from tests.simulation.simulator import Simulator
 from tests.support.tiers import sized
@@ -146,7 +146,7 @@ def test_a_failed_run_prints_the_command_that_replays_it(capsys: pytest.CaptureF
         lines = capsys.readouterr().out.splitlines()
         replay = next(line for line in lines if line.startswith("replay: "))
         failures = [line for line in lines if line.startswith("turn ")]
-        again = run.main(replay.split("tests.sim.run ")[1].split())
+        again = run.main(replay.split("tests.simulation.run ")[1].split())
     assert (status, again) == (1, 1)
     assert len(failures) == 1
     assert failures[0] in capsys.readouterr().out

@@ -1,4 +1,4 @@
-"""Command line of the simulator: `python -m tests.sim.run --seed 7 --members 3 --turns 10000`.
+"""Command line of the simulator: `python -m tests.simulation.run --seed 7 --members 3 --turns 10000`.
 
 `--seeds N` runs N seeds starting with `--seed`, in `-j` processes. It stops at the first failure and prints
 the command that replays it.
@@ -164,7 +164,8 @@ def describe(failed: Failed, turns: int) -> str:
     lines = [
         *failed.trace,
         f"turn {failed.turn}: {failed}",
-        f"replay: python -m tests.sim.run --seed {failed.seed} --members {failed.members} --turns {turns}",
+        "replay: python -m tests.simulation.run "
+        f"--seed {failed.seed} --members {failed.members} --turns {turns}",
     ]
     return "\n".join(lines)
 
@@ -175,7 +176,7 @@ def _job(job: tuple[int, int, int, bool, bool, bool]) -> Outcome:
 
 def main(arguments: list[str] | None = None) -> int:
     """Run the command. Return exit status 1 if a seed has failed."""
-    parser = argparse.ArgumentParser(prog="python -m tests.sim.run", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.simulation.run", description=__doc__)
     parser.add_argument("--seed", type=int, default=1, help="the seed, or the first of many")
     parser.add_argument("--seeds", type=int, default=1, help="number of seeds")
     parser.add_argument("--members", type=int, default=0, help="size of the cluster (default: 3 and 5)")

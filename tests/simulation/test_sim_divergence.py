@@ -11,8 +11,8 @@ from etcdpy.server.repair.obstacles import SOURCES_DIFFER, UNEXPLAINED
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage import wal
 from etcdpy.storage.backend import budget
-from tests.sim.quiet_cluster import SNAPSHOT_COUNT, Scenario, obstacle
 from tests.simulation.divergence import KEYS, DivergenceOperator, skip_next_change
+from tests.simulation.quiet_cluster import SNAPSHOT_COUNT, Scenario, obstacle
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

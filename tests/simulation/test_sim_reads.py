@@ -6,8 +6,8 @@ import pytest
 
 from etcdpy.state.mvcc.key_index import BAD_ENTRY
 from etcdpy.storage.backend import BackendCorrupt
-from tests.sim.quiet_cluster import Scenario
 from tests.simulation.operators import HistoryOperator
+from tests.simulation.quiet_cluster import Scenario
 from tests.simulation.reads import try_read
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk

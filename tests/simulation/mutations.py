@@ -1,7 +1,8 @@
 """Deliberate bugs that a raft server could have. The simulator must find each of them.
 
-Each function patches the running code; its docstring describes the programmer's mistake. `python -m
-tests.sim.mutations [NAME ...]` prints after how many seeds each bug was found, and the seed that found it.
+Each function patches the running code; its docstring describes the programmer's mistake.
+`python -m tests.simulation.mutations [NAME ...]` prints after how many seeds each bug was found, and the seed
+that found it.
 """
 
 import sys
@@ -37,10 +38,10 @@ from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.watch.states import WatcherStates
 from etcdpy.state.mvcc.watch.watcher import Cause, WatcherState
 from etcdpy.storage.wal import Log as WalLog
-from tests.sim.run import size_of
-from tests.sim.scenarios import ConflictingLogs, FrozenLeader, LateMessages, Scenario, StarvedLeader
 from tests.simulation import database
 from tests.simulation.backend import MemoryBackend
+from tests.simulation.run import size_of
+from tests.simulation.scenarios import ConflictingLogs, FrozenLeader, LateMessages, Scenario, StarvedLeader
 from tests.simulation.simulator import Failed, Simulator
 
 if TYPE_CHECKING:
