@@ -221,7 +221,7 @@ def _ignore(_answered: int, _life: object) -> None:
     """Callback that does nothing."""
 
 
-class Scenario(Protocol):
+class Interruptible(Protocol):
     """Disk operations that may be interrupted at any step."""
 
     def prepare(self) -> None:
@@ -237,7 +237,7 @@ class Scenario(Protocol):
         """Check that everything that was acknowledged is there."""
 
 
-class WholeLife(Scenario):
+class WholeLife(Interruptible):
     """A member from its first start to its end."""
 
     def __init__(self, place: Path) -> None:
@@ -280,7 +280,7 @@ class LifeOnVolumes(WholeLife):
         (directory / "member" / "wal" / "lost+found").mkdir(parents=True)
 
 
-class Replacement(Scenario):
+class Replacement(Interruptible):
     """A defragmentation of a database that has no log to rebuild it from."""
 
     def __init__(self, place: Path) -> None:
@@ -316,7 +316,7 @@ class Replacement(Scenario):
         assert sorted(path.name for path in backend.path.parent.glob("db*")) == ["db", "db-lock"]
 
 
-class SelfMaintenance(Scenario):
+class SelfMaintenance(Interruptible):
     """A member raises the alarm for its quota, compacts, defragments and clears the alarm by itself."""
 
     PUTS = 5
@@ -372,7 +372,7 @@ class SelfMaintenance(Scenario):
         asyncio.run(run())
 
 
-class Restore(Scenario):
+class Restore(Interruptible):
     """`etcdpyutl snapshot restore`: it succeeds completely or not at all, and can be repeated."""
 
     def __init__(self, place: Path) -> None:
@@ -439,7 +439,7 @@ class RestoreOnVolumes(Restore):
         assert asyncio.run(restart_and_read(directory)) == self._seen
 
 
-class Conversion(Scenario):
+class Conversion(Interruptible):
     """`etcdpyutl export`, `defrag` of the bbolt file, `import` and `defrag`. Each can be repeated."""
 
     def __init__(self, place: Path) -> None:
@@ -468,7 +468,7 @@ class Conversion(Scenario):
         assert asyncio.run(restart_and_read(directory / "etcdpy")) == self._seen
 
 
-class Install(Scenario):
+class Install(Interruptible):
     """A member that is behind installs the snapshot of another one."""
 
     def __init__(self, place: Path) -> None:
@@ -543,7 +543,7 @@ class InstallWithLittleRoom(Install):
         super().prepare()
 
 
-SCENARIOS: dict[str, Callable[[Path], Scenario]] = {
+SCENARIOS: dict[str, Callable[[Path], Interruptible]] = {
     "member": WholeLife,
     "member_on_volumes": LifeOnVolumes,
     "replacement": Replacement,

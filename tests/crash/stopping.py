@@ -22,7 +22,7 @@ from .lives import SCENARIOS, set_small_limits
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from .lives import Scenario
+    from .lives import Interruptible
 
 STOPPED = 137
 CHILD_SECONDS_MAX = 60
@@ -53,7 +53,7 @@ def in_child(work: Callable[[], None]) -> int:
     return os.waitstatus_to_exitcode(ended)
 
 
-def count_steps(scenario: Scenario, directory: Path) -> int:
+def count_steps(scenario: Interruptible, directory: Path) -> int:
     """Return the number of steps of the scenario."""
     reader, writer = os.pipe()
 
@@ -71,7 +71,7 @@ def count_steps(scenario: Scenario, directory: Path) -> int:
     return steps
 
 
-def stop_and_check(scenario: Scenario, directory: Path, step: int) -> bool:
+def stop_and_check(scenario: Interruptible, directory: Path, step: int) -> bool:
     """Stop at one step and check the result. Return False if the scenario ended before that step."""
     reader, writer = os.pipe()
 

@@ -31,7 +31,7 @@ BY_ELECTION = ("leader", "timed out")
 REFUSED = {("Unavailable", method) for method in ("Put", "Txn", "DeleteRange")}
 
 
-class Scene(StagedCluster):
+class DamagedTlsCluster(StagedCluster):
     """Three members that also serve TLS. `victim` has a damaged record, and does not know it yet."""
 
     def __init__(self, directory: Path) -> None:
@@ -90,14 +90,14 @@ def writers(*arguments: str) -> Iterator[GoWriters]:
 
 
 @pytest.fixture
-def scene(tmp_path: Path) -> Iterator[Scene]:
-    with Scene(tmp_path) as scene:
+def scene(tmp_path: Path) -> Iterator[DamagedTlsCluster]:
+    with DamagedTlsCluster(tmp_path) as scene:
         scene.damage_a_follower()
         yield scene
 
 
 @pytest.mark.parametrize("is_secure", [False, True], ids=["plain", "tls-and-login"])
-def test_fifty_callers_lose_no_write(scene: Scene, is_secure: bool) -> None:
+def test_fifty_callers_lose_no_write(scene: DamagedTlsCluster, is_secure: bool) -> None:
     login, arguments = [], scene.endpoints
     if is_secure:
         with Client(scene.leader().endpoint, timeout=30) as client:
@@ -124,7 +124,7 @@ def test_fifty_callers_lose_no_write(scene: Scene, is_secure: bool) -> None:
     assert not [text for text in failed if not any(part in text for part in BY_ELECTION)], failed
 
 
-def test_etcdctl_still_reaches_the_member(scene: Scene) -> None:
+def test_etcdctl_still_reaches_the_member(scene: DamagedTlsCluster) -> None:
     scene.step_aside()
     alone = [scene.victim]
     assert scene.ctl("put", "key", "value", members=alone) is None

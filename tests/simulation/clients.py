@@ -13,7 +13,7 @@ from etcdpy.server.base.errors import CallerDeadline, ProposalDropped, TooManyRe
 from etcdpy.state.auth import AuthError
 from etcdpy.state.mvcc.records import encode_revision
 from tests.simulation.checkers import Violation
-from tests.simulation.linearizability import Call, Kind
+from tests.simulation.linearizability import Call, Effect
 from tests.simulation.reads import read_in_steps
 
 if TYPE_CHECKING:
@@ -65,12 +65,12 @@ class CallHistory:
 
     def check_write(self, call: Call, revision: int) -> None:
         """Check that an acknowledged write is in the store at its revision."""
-        record = encode_revision(revision) + (b"t" if call.kind is Kind.DELETE else b"")
+        record = encode_revision(revision) + (b"t" if call.kind is Effect.DELETE else b"")
         data = self._stores.records.get(record)
         if data is None:
             raise Violation(f"{call} was acknowledged at revision {revision}, where there is no record")
         stored = KeyValue.FromString(data)
-        if stored.key != call.key or (call.kind is not Kind.DELETE and stored.value != call.value):
+        if stored.key != call.key or (call.kind is not Effect.DELETE and stored.value != call.value):
             raise Violation(f"{call} was acknowledged at revision {revision}, which is {stored}")
         self.record_revision(call.key, revision)
 
@@ -122,7 +122,7 @@ class KeyClient:
         self._call = call
         self._world.trace("call", self._number, process.machine.name, call)
         self._clock.later(self._workload.timeout_s * (0.2 + self._rng.random()), self._time_out, call)
-        if call.kind is Kind.READ:
+        if call.kind is Effect.READ:
             self._read(process, call)
         else:
             self._history.calls.append(call)
@@ -135,13 +135,13 @@ class KeyClient:
         start = self._history.next_timestamp()
         value = b"%d" % start
         if rng.random() < self._workload.read_share:
-            return Call(self._number, key, Kind.READ, start=start)
+            return Call(self._number, key, Effect.READ, start=start)
         draw = rng.random()
         if draw < 0.6:
-            return Call(self._number, key, Kind.PUT, value, start=start)
+            return Call(self._number, key, Effect.PUT, value, start=start)
         if draw < 0.75:
-            return Call(self._number, key, Kind.DELETE, start=start)
-        return Call(self._number, key, Kind.SWAP, value, self._last_seen, start=start)
+            return Call(self._number, key, Effect.DELETE, start=start)
+        return Call(self._number, key, Effect.SWAP, value, self._last_seen, start=start)
 
     def _time_out(self, call: Call) -> None:
         """Give up on `call` if it is still unanswered, and schedule the next request."""
@@ -222,9 +222,9 @@ def _request(
 ) -> tuple[str, pb.PutRequest | pb.DeleteRangeRequest | pb.TxnRequest]:
     """Build the request for a call. Choose at random between key and range, and flat and nested Txn."""
     range_end = call.key + b"\0" if rng.random() < 0.3 else b""
-    if call.kind is Kind.PUT:
+    if call.kind is Effect.PUT:
         return "put", pb.PutRequest(key=call.key, value=call.value or b"", prev_kv=True)
-    if call.kind is Kind.DELETE:
+    if call.kind is Effect.DELETE:
         return "delete_range", pb.DeleteRangeRequest(key=call.key, range_end=range_end, prev_kv=True)
     whole = pb.TxnRequest()
     txn = whole
@@ -248,10 +248,10 @@ def _answer(call: Call, result: Result) -> tuple[bytes | None, bool]:
     """Return the previous value of the key, and whether the request changed the key."""
     assert result.response is not None, call
     data = result.response.SerializeToString()
-    if call.kind is Kind.PUT:
+    if call.kind is Effect.PUT:
         put = pb.PutResponse.FromString(data)
         return (put.prev_kv.value if put.HasField("prev_kv") else None), True
-    if call.kind is Kind.DELETE:
+    if call.kind is Effect.DELETE:
         deletion = pb.DeleteRangeResponse.FromString(data)
         return (deletion.prev_kvs[0].value if deletion.prev_kvs else None), deletion.deleted > 0
     txn = pb.TxnResponse.FromString(data)

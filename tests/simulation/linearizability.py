@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 STEPS_MAX: Final = 1_000_000
 
 
-class Kind(IntEnum):
+class Effect(IntEnum):
     """The effect of a call on its key."""
 
     READ = 0
@@ -39,7 +39,7 @@ class Call:
 
     client: int
     key: bytes
-    kind: Kind
+    kind: Effect
     value: bytes | None = None
     expected: bytes | None = None
     start: int = 0
@@ -55,13 +55,13 @@ class Call:
         """Apply the call to the value `state`. Return whether the response matches, and the new value."""
         fits = not self.is_known or self.seen == state
         match self.kind:
-            case Kind.READ:
+            case Effect.READ:
                 return self.seen == state, state
-            case Kind.PUT:
+            case Effect.PUT:
                 return fits, self.value
-            case Kind.DELETE:
+            case Effect.DELETE:
                 return fits, None
-            case Kind.SWAP:
+            case Effect.SWAP:
                 return fits, self.value if state == self.expected else state
 
 
@@ -118,7 +118,7 @@ def _windows(calls: list[Call]) -> list[_Window]:
         observers.setdefault(call.seen, []).append(call)
     windows = [_Window(call.start, call.end, call) for call in known]
     for call in calls:
-        if not call.is_known and call.kind in (Kind.PUT, Kind.SWAP) and call.value in observers:
+        if not call.is_known and call.kind in (Effect.PUT, Effect.SWAP) and call.value in observers:
             # With their own start times, all writes in a long backlog would be concurrent.
             start = max(call.start, min(observer.start for observer in observers[call.value]))
             windows.append(_Window(start, min(observer.end for observer in observers[call.value]), call))
@@ -133,7 +133,7 @@ class _Search:
         self._windows = _windows(calls)
         # Deletes with an unknown outcome are interchangeable, so it is enough to use the earliest first.
         self._delete_starts = sorted(
-            call.start for call in calls if call.kind is Kind.DELETE and not call.is_known
+            call.start for call in calls if call.kind is Effect.DELETE and not call.is_known
         )
         self._observer_bits: dict[bytes, int] = {}
         for number, (_, _, call) in enumerate(self._windows):

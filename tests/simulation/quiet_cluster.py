@@ -18,7 +18,7 @@ SNAPSHOT_COUNT = 5
 PATIENCE_S = 60.0
 
 
-class Scenario:
+class QuietCluster:
     """Three members without clients or random faults."""
 
     def __init__(self, seed: int) -> None:

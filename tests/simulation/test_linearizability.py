@@ -8,14 +8,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.simulation.linearizability import Call, Kind, check_history, is_linearizable
+from tests.simulation.linearizability import Call, Effect, check_history, is_linearizable
 from tests.support.tiers import examples
 
 KEY = b"k"
 
 
 def call(
-    kind: Kind,
+    kind: Effect,
     start: int,
     end: float,
     *,
@@ -28,9 +28,9 @@ def call(
 
 def test_a_stale_read_is_found() -> None:
     calls = [
-        call(Kind.PUT, 1, 2, value=b"1"),
-        call(Kind.PUT, 3, 4, value=b"2", seen=b"1"),
-        call(Kind.READ, 5, 6, seen=b"1"),
+        call(Effect.PUT, 1, 2, value=b"1"),
+        call(Effect.PUT, 3, 4, value=b"2", seen=b"1"),
+        call(Effect.READ, 5, 6, seen=b"1"),
     ]
     assert is_linearizable(calls) is False
     calls[2].start = 3
@@ -40,88 +40,88 @@ def test_a_stale_read_is_found() -> None:
 def test_a_read_concurrent_with_a_write_may_return_either_value() -> None:
     for seen in (b"1", b"2"):
         calls = [
-            call(Kind.PUT, 1, 2, value=b"1"),
-            call(Kind.PUT, 3, 6, value=b"2", seen=b"1"),
-            call(Kind.READ, 4, 5, seen=seen),
+            call(Effect.PUT, 1, 2, value=b"1"),
+            call(Effect.PUT, 3, 6, value=b"2", seen=b"1"),
+            call(Effect.READ, 4, 5, seen=seen),
         ]
         assert is_linearizable(calls) is True
 
 
 def test_an_unknown_write_may_have_happened_or_not() -> None:
-    unknown = call(Kind.PUT, 1, inf, value=b"1")
-    assert is_linearizable([unknown, call(Kind.READ, 3, 4, seen=None)]) is True
-    assert is_linearizable([unknown, call(Kind.READ, 3, 4, seen=b"1")]) is True
-    back = [unknown, call(Kind.READ, 3, 4, seen=b"1"), call(Kind.READ, 5, 6, seen=None)]
+    unknown = call(Effect.PUT, 1, inf, value=b"1")
+    assert is_linearizable([unknown, call(Effect.READ, 3, 4, seen=None)]) is True
+    assert is_linearizable([unknown, call(Effect.READ, 3, 4, seen=b"1")]) is True
+    back = [unknown, call(Effect.READ, 3, 4, seen=b"1"), call(Effect.READ, 5, 6, seen=None)]
     assert is_linearizable(back) is False
 
 
 def test_a_lost_write_is_found() -> None:
-    calls = [call(Kind.PUT, 1, 2, value=b"1"), call(Kind.READ, 3, 4, seen=None)]
+    calls = [call(Effect.PUT, 1, 2, value=b"1"), call(Effect.READ, 3, 4, seen=None)]
     assert is_linearizable(calls) is False
 
 
 def test_a_value_that_was_never_written_is_found() -> None:
-    assert is_linearizable([call(Kind.READ, 1, 2, seen=b"?")]) is False
+    assert is_linearizable([call(Effect.READ, 1, 2, seen=b"?")]) is False
 
 
 def test_two_successful_swaps_of_one_value_are_found() -> None:
     calls = [
-        call(Kind.SWAP, 1, 4, value=b"1", expected=None, seen=None),
-        call(Kind.SWAP, 2, 3, value=b"2", expected=None, seen=None),
+        call(Effect.SWAP, 1, 4, value=b"1", expected=None, seen=None),
+        call(Effect.SWAP, 2, 3, value=b"2", expected=None, seen=None),
     ]
     assert is_linearizable(calls) is False
 
 
 def test_keys_are_checked_separately() -> None:
-    good = Call(0, b"a", Kind.PUT, b"1", None, 1, 2, None)
-    bad = Call(0, b"b", Kind.READ, None, None, 3, 4, b"1")
+    good = Call(0, b"a", Effect.PUT, b"1", None, 1, 2, None)
+    bad = Call(0, b"b", Effect.READ, None, None, 3, 4, b"1")
     assert check_history([good]) == (None, 0)
     assert check_history([good, bad]) == (b"b", 0)
 
 
 def test_the_search_ends_at_its_limit() -> None:
-    calls = [call(Kind.PUT, 1, 9, value=b"%d" % number) for number in range(9)]
+    calls = [call(Effect.PUT, 1, 9, value=b"%d" % number) for number in range(9)]
     assert is_linearizable(calls, steps_max=5) is None
 
 
 def test_many_unknown_deletes_do_not_multiply_the_search() -> None:
-    calls = [call(Kind.DELETE, 1, inf) for _ in range(60)]
-    calls += [call(Kind.PUT, 10 * step, 10 * step + 1, value=b"%d" % step) for step in range(1, 40)]
-    assert is_linearizable([*calls, call(Kind.READ, 1000, 1001, seen=b"39")]) is True
-    assert is_linearizable([*calls, call(Kind.READ, 1000, 1001, seen=b"38")]) is False
+    calls = [call(Effect.DELETE, 1, inf) for _ in range(60)]
+    calls += [call(Effect.PUT, 10 * step, 10 * step + 1, value=b"%d" % step) for step in range(1, 40)]
+    assert is_linearizable([*calls, call(Effect.READ, 1000, 1001, seen=b"39")]) is True
+    assert is_linearizable([*calls, call(Effect.READ, 1000, 1001, seen=b"38")]) is False
 
 
 def assert_decided_quickly(calls: list[Call], last_value: bytes | None, stale_value: bytes) -> None:
     """Check both verdicts with a small part of the limit. A stale read at the end exhausts the search."""
     start = 1 + int(max(one.end for one in calls if one.is_known))
     for seen, verdict in ((last_value, True), (stale_value, False)):
-        assert is_linearizable([*calls, call(Kind.READ, start, start + 1, seen=seen)], 10_000) is verdict
+        assert is_linearizable([*calls, call(Effect.READ, start, start + 1, seen=seen)], 10_000) is verdict
 
 
-@pytest.mark.parametrize("kind", [Kind.PUT, Kind.SWAP])
+@pytest.mark.parametrize("kind", [Effect.PUT, Effect.SWAP])
 @pytest.mark.parametrize("direction", [1, -1])
-def test_a_backlog_of_unknown_writes_does_not_multiply_the_search(kind: Kind, direction: int) -> None:
+def test_a_backlog_of_unknown_writes_does_not_multiply_the_search(kind: Effect, direction: int) -> None:
     """All writes time out in a slow cluster, and reads see them one by one much later."""
     values = [b"%d" % number for number in range(300)]
     calls = []
     for number, (before, value) in enumerate(zip([None, *values], values, strict=False)):
         calls.append(call(kind, 500 + direction * number, inf, value=value, expected=before))
-        calls.append(call(Kind.READ, 1000 + 2 * number, 1001 + 2 * number, seen=value))
+        calls.append(call(Effect.READ, 1000 + 2 * number, 1001 + 2 * number, seen=value))
     assert_decided_quickly(calls, values[-1], values[-2])
 
 
 def test_concurrent_reads_do_not_multiply_the_search() -> None:
-    calls = [call(Kind.PUT, 1, 2, value=b"1"), call(Kind.PUT, 3, 100, value=b"2", seen=b"1")]
-    calls += [call(Kind.READ, 4 + number, 50 + number, seen=b"1") for number in range(40)]
+    calls = [call(Effect.PUT, 1, 2, value=b"1"), call(Effect.PUT, 3, 100, value=b"2", seen=b"1")]
+    calls += [call(Effect.READ, 4 + number, 50 + number, seen=b"1") for number in range(40)]
     assert_decided_quickly(calls, b"2", b"1")
 
 
 def test_concurrent_reads_of_different_unknown_writes_do_not_multiply_the_search() -> None:
     calls = []
     for number in range(7):
-        calls.append(call(Kind.PUT, number, inf, value=b"%d" % number))
-        calls.append(call(Kind.READ, 10 + number, 20 + number, seen=b"%d" % number))
-    assert_decided_quickly([*calls, call(Kind.PUT, 30, 31, value=b"last", seen=b"0")], b"last", b"0")
+        calls.append(call(Effect.PUT, number, inf, value=b"%d" % number))
+        calls.append(call(Effect.READ, 10 + number, 20 + number, seen=b"%d" % number))
+    assert_decided_quickly([*calls, call(Effect.PUT, 30, 31, value=b"last", seen=b"0")], b"last", b"0")
 
 
 def test_slow_reads_of_a_backlog_do_not_multiply_the_search() -> None:
@@ -129,20 +129,20 @@ def test_slow_reads_of_a_backlog_do_not_multiply_the_search() -> None:
     calls = []
     for number in range(12):
         value = b"%d" % number
-        calls.append(call(Kind.PUT, number, inf, value=value))
-        calls.append(call(Kind.READ, 20 + number, 200 + number, seen=value))
-        calls.append(call(Kind.READ, 100 - 2 * number, 101 - 2 * number, seen=value))
+        calls.append(call(Effect.PUT, number, inf, value=value))
+        calls.append(call(Effect.READ, 20 + number, 200 + number, seen=value))
+        calls.append(call(Effect.READ, 100 - 2 * number, 101 - 2 * number, seen=value))
     assert_decided_quickly(calls, b"0", b"1")
 
 
 def test_unknown_deletes_between_unknown_writes_do_not_multiply_the_search() -> None:
-    calls = [call(Kind.DELETE, number, inf) for number in range(100)]
+    calls = [call(Effect.DELETE, number, inf) for number in range(100)]
     for number in range(200):
         start = 100 + 10 * number
-        calls.append(call(Kind.PUT, start, inf, value=b"%d" % number))
-        calls.append(call(Kind.READ, start + 1, start + 2, seen=b"%d" % number))
+        calls.append(call(Effect.PUT, start, inf, value=b"%d" % number))
+        calls.append(call(Effect.READ, start + 1, start + 2, seen=b"%d" % number))
         if number >= 100:  # these reads need all the deletes
-            calls.append(call(Kind.READ, start + 3, start + 4, seen=None))
+            calls.append(call(Effect.READ, start + 3, start + 4, seen=None))
     assert_decided_quickly(calls, None, b"199")
 
 
@@ -158,9 +158,9 @@ def histories(draw: st.DrawFn) -> list[Call]:
         seen = draw(st.sampled_from([None, *values]))
         if draw(st.integers(0, 3)) == 0:
             end, seen = inf, None
-        kind = draw(st.sampled_from(list(Kind)))
-        value = values[number] if kind in (Kind.PUT, Kind.SWAP) else None
-        expected = draw(st.sampled_from([None, *values])) if kind is Kind.SWAP else None
+        kind = draw(st.sampled_from(list(Effect)))
+        value = values[number] if kind in (Effect.PUT, Effect.SWAP) else None
+        expected = draw(st.sampled_from([None, *values])) if kind is Effect.SWAP else None
         calls.append(call(kind, start, end, value=value, seen=seen, expected=expected))
     return calls
 
@@ -189,14 +189,14 @@ def legal_history(rng: random.Random) -> list[Call]:
     state: bytes | None = None
     spread, unknown_share = rng.choice((2, 10, 30)), rng.choice((0.1, 0.4, 0.7))
     for number in range(rng.randrange(2, 9)):
-        kind, now = rng.choice(list(Kind)), 10 * number
+        kind, now = rng.choice(list(Effect)), 10 * number
         # Starts are even and ends are odd, because no two events have the same time in the simulator.
         one = call(kind, now - 2 * rng.randrange(spread), now + 2 * rng.randrange(spread) + 1, seen=state)
-        if kind in (Kind.PUT, Kind.SWAP):
+        if kind in (Effect.PUT, Effect.SWAP):
             one.value = b"%d" % number
-        if kind is Kind.SWAP:
+        if kind is Effect.SWAP:
             one.expected = rng.choice([state, None, *(earlier.seen for earlier in calls[-2:])])
-        if kind is not Kind.READ and rng.random() < unknown_share:
+        if kind is not Effect.READ and rng.random() < unknown_share:
             one.start, one.end, one.seen = one.start - 2 * rng.randrange(30), inf, None
         if one.is_known or rng.random() < 0.8:
             state = one.result(state)[1]

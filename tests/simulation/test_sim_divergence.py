@@ -12,7 +12,7 @@ from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage import wal
 from etcdpy.storage.backend import budget
 from tests.simulation.divergence import KEYS, DivergenceOperator, skip_next_change
-from tests.simulation.quiet_cluster import SNAPSHOT_COUNT, Scenario, obstacle
+from tests.simulation.quiet_cluster import SNAPSHOT_COUNT, QuietCluster, obstacle
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -35,16 +35,16 @@ def is_confirmed(machine: Machine) -> bool:
 
 
 @pytest.fixture(params=[1, 2])
-def scenario(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Scenario]:
+def scenario(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[QuietCluster]:
     monkeypatch.setattr(budget, "disk_reads", lambda: 0)  # as in `Simulator.run`
-    scenario = Scenario(request.param)
+    scenario = QuietCluster(request.param)
     yield scenario
     for machine in scenario.machines:
         if machine.process is not None:
             machine.process.loop.close()
 
 
-def test_an_operator_ends_a_disagreement_whose_majority_has_lost_a_database(scenario: Scenario) -> None:
+def test_an_operator_ends_a_disagreement_whose_majority_has_lost_a_database(scenario: QuietCluster) -> None:
     world = scenario.simulator.world
     faulty, unlucky, intact = scenario.machines
     # After a snapshot, a member without a database cannot rebuild it from its log.
@@ -87,7 +87,7 @@ def test_idle_members_compare_all_records_once_they_have_their_checksums() -> No
         return [peer for comparison in comparisons for peer in comparison.connected_peers()]
 
     with patch.object(SumScans, "is_possible", False):
-        scenario = Scenario(1)
+        scenario = QuietCluster(1)
         scenario.write(scenario.machines[0], KEYS[0])
         member = scenario.machines[0].process.member
         scenario.run_until(lambda: [peer.compared_index for peer in peers()] == [member.applied_index] * 6)

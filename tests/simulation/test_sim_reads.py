@@ -7,7 +7,7 @@ import pytest
 from etcdpy.state.mvcc.key_index import BAD_ENTRY
 from etcdpy.storage.backend import BackendCorrupt
 from tests.simulation.operators import HistoryOperator
-from tests.simulation.quiet_cluster import Scenario
+from tests.simulation.quiet_cluster import QuietCluster
 from tests.simulation.reads import try_read
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces t
 
 @pytest.mark.parametrize("reader", ["client", "hash"])
 def test_a_damaged_link_is_reported_to_the_member(reader):
-    scenario = Scenario(1)
+    scenario = QuietCluster(1)
     process = scenario.machines[0].process
     store = process.member.state.store
     with (

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.net.http2.shell import Server
+from tests.net.http2.shell import ThreadedServer
 from tests.support.streams import StreamServer
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ def clients() -> Iterator[ExitStack]:
 
 def test_http2_server_closes_its_connections(clients: ExitStack) -> None:
     for _ in range(10):
-        with Server() as server:
+        with ThreadedServer() as server:
             clients.enter_context(socket.create_connection(("127.0.0.1", server.port)))
     gc.collect()
 

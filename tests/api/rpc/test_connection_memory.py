@@ -15,7 +15,7 @@ from etcdpy.api.rpc.port.connection import CONNECTION_BYTES
 from etcdpy.api.rpc.port.port import PortLimits
 from tests.api.rpc.grpc_wire import MemoryClient
 from tests.api.rpc.listening import Peer, client_port, on_both_loops
-from tests.api.rpc.ticking_port import ECHO, HOLD, MIB, STREAM, Server, Socket
+from tests.api.rpc.ticking_port import ECHO, HOLD, MIB, STREAM, Socket, TickingPort
 from tests.attacks.first_bytes import HANDSHAKES, LOADS, POST, UPGRADE
 from tests.net.http2 import wire
 from tests.support.connections import open_calls
@@ -73,7 +73,7 @@ def allocations() -> Iterator[Callable[[], int]]:
         tracemalloc.stop()
 
 
-def connect(server: Server, streams: int = 0, user: str = "") -> Socket:
+def connect(server: TickingPort, streams: int = 0, user: str = "") -> Socket:
     client = Socket(server)
     client.connection.grpc.client.user = user
     client.send(requests(STREAM, [LONG_NAME] * streams))
@@ -94,7 +94,7 @@ def insecure() -> ssl.SSLContext:
 @pytest.mark.release
 @pytest.mark.parametrize("load", HTTP2_LOADS)
 def test_count_of_http2_covers_the_allocated_memory(load: str) -> None:
-    server = Server()
+    server = TickingPort()
     with allocations() as allocated:
         for _ in range(5):
             client = Socket(server)
@@ -124,7 +124,7 @@ async def test_http1_connections_are_closed_at_the_limit(tmp_path: Path, load: s
 
 
 def test_the_newest_large_connections_without_a_login_are_closed() -> None:
-    server = Server(bytes_max=2 * MIB)
+    server = TickingPort(bytes_max=2 * MIB)
     old = connect(server, 8)
     strangers = [connect(server, 6) for _ in range(20)]
     small, user = connect(server), connect(server, 40, "alice")
@@ -135,13 +135,13 @@ def test_the_newest_large_connections_without_a_login_are_closed() -> None:
 
 
 def test_one_huge_connection_is_closed_before_newer_ones() -> None:
-    server = Server(bytes_max=2 * MIB)
+    server = TickingPort(bytes_max=2 * MIB)
     clients = [connect(server, streams) for streams in (90, *[0] * 10, 12, 12)]
     assert [one for one in clients if one.is_closed] == clients[:1]
 
 
 def test_streams_of_a_closed_connection_are_freed_at_once() -> None:
-    server = Server(bytes_max=MIB)
+    server = TickingPort(bytes_max=MIB)
     server.held = deque(maxlen=0)
     assert connect(server, 60).is_closed
     assert server.port.request_bytes == 0
@@ -149,7 +149,7 @@ def test_streams_of_a_closed_connection_are_freed_at_once() -> None:
 
 @pytest.mark.release
 def test_ended_streams_do_not_pile_up_between_checks() -> None:
-    server = Server()
+    server = TickingPort()
     server.held = deque(maxlen=0)
     for _ in range(30):
         Socket(server).send(requests(STREAM, [LONG_NAME] * 15, reset=True))
@@ -157,14 +157,14 @@ def test_ended_streams_do_not_pile_up_between_checks() -> None:
 
 
 def test_caches_are_dropped_before_connections() -> None:
-    server = Server(bytes_max=MIB // 2)
+    server = TickingPort(bytes_max=MIB // 2)
     clients = [Socket(server, wire.PREFACE_AND_SETTINGS + HTTP2_LOADS["cached_blocks"]) for _ in range(5)]
     assert not any(one.is_closed for one in clients)
     assert server.port.memory.used <= MIB // 2
 
 
 def test_memory_limits_the_connections_and_strangers_displace_no_user() -> None:
-    server = Server(bytes_max=16 * CONNECTION_BYTES)
+    server = TickingPort(bytes_max=16 * CONNECTION_BYTES)
     user = connect(server, user="alice")
     for _ in range(11):
         Socket(server).calls(STREAM)
@@ -174,7 +174,7 @@ def test_memory_limits_the_connections_and_strangers_displace_no_user() -> None:
 
 
 def test_strangers_displace_no_client_with_a_certificate_while_auth_is_off() -> None:
-    server = Server(bytes_max=16 * CONNECTION_BYTES)
+    server = TickingPort(bytes_max=16 * CONNECTION_BYTES)
     known = Socket(server)
     known.connection.grpc.certificate_name = "apiserver"
     server.clock.advance(1)
@@ -186,7 +186,7 @@ def test_strangers_displace_no_client_with_a_certificate_while_auth_is_off() -> 
 
 
 def test_a_burst_at_the_limit_closes_no_more_idle_connections_than_needed() -> None:
-    server = Server(bytes_max=400 * CONNECTION_BYTES)
+    server = TickingPort(bytes_max=400 * CONNECTION_BYTES)
     server.port.limits = replace(server.port.limits, connections_max=1000)
     idle = [Socket(server) for _ in range(300)]
     server.clock.advance(2)
@@ -196,7 +196,7 @@ def test_a_burst_at_the_limit_closes_no_more_idle_connections_than_needed() -> N
 
 
 def test_a_client_with_a_backlog_waits_if_other_connections_leave_little_memory() -> None:
-    server = Server(8 * MIB, 16 * MIB)
+    server = TickingPort(8 * MIB, 16 * MIB)
     busy = Socket(server)
     server.port.memory.add(Socket(server).connection, 13 * MIB)  # stands for many watchers
     for _ in range(40):
@@ -210,7 +210,7 @@ def test_a_client_with_a_backlog_waits_if_other_connections_leave_little_memory(
 
 
 def test_requests_of_strangers_leave_room_for_those_of_a_user() -> None:
-    server = Server(MIB)
+    server = TickingPort(MIB)
     connect(server, 100)
     server.clock.advance(1)
     assert open_calls(connect(server, 40, "alice").connection) == 40
@@ -219,7 +219,7 @@ def test_requests_of_strangers_leave_room_for_those_of_a_user() -> None:
 
 @pytest.mark.release
 def test_long_timeouts_and_versions_are_not_cached() -> None:
-    router = Server().port.router
+    router = TickingPort().port.router
     with allocations() as allocated:
         for number in range(10):
             assert parse_timeout(str(number) * 60_000) is None

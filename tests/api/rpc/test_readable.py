@@ -39,7 +39,7 @@ READS = {
 }
 
 
-class Scene(Bench):
+class WaitingRead(Bench):
     """A read of the user ann, which takes several steps and meets one kind of wait."""
 
     def __init__(self, read, wait, has_auth):
@@ -109,12 +109,12 @@ class Scene(Bench):
 
 
 WAITS = {
-    "turn": Scene.wait_for_turn,
-    "confirmation": Scene.wait_for_confirmation,
-    "fetch": Scene.wait_for_fetch,
-    "admission": Scene.wait_for_admission,
-    "identical read": Scene.wait_for_identical_read,
-    "cancelled read": Scene.wait_for_cancelled_read,
+    "turn": WaitingRead.wait_for_turn,
+    "confirmation": WaitingRead.wait_for_confirmation,
+    "fetch": WaitingRead.wait_for_fetch,
+    "admission": WaitingRead.wait_for_admission,
+    "identical read": WaitingRead.wait_for_identical_read,
+    "cancelled read": WaitingRead.wait_for_cancelled_read,
 }
 # A get needs no turn, and is not shared.
 each_read_and_wait = pytest.mark.parametrize(
@@ -131,7 +131,7 @@ each_read_and_wait = pytest.mark.parametrize(
 def unfinished(read, wait, has_auth=True):
     """Yield the same scene after each number of steps that leaves its read unfinished."""
     for steps in count():
-        scene = Scene(read, WAITS[wait], has_auth)
+        scene = WaitingRead(read, WAITS[wait], has_auth)
         try:
             for _ in range(steps):
                 scene.step()
@@ -165,7 +165,7 @@ def test_a_read_fails_once_one_of_its_keys_is_known_to_be_damaged(read, wait):
 
 @pytest.mark.parametrize("read", READS)
 def test_a_write_makes_only_the_new_value_of_a_damaged_key_readable(read):
-    scene = Scene(read, Scene.wait_for_confirmation, has_auth=False)
+    scene = WaitingRead(read, WaitingRead.wait_for_confirmation, has_auth=False)
     scene.find_damage()
     scene.member.write(KEY, b"new")
     scene.finish()

@@ -14,7 +14,7 @@ from etcdpy.api.rpc.port.listeners import FIRST_WINDOW_BYTES
 from etcdpy.api.rpc.port.overload_report import Delay
 from etcdpy.net.http2 import PREFACE, Limits
 from tests.api.rpc.grpc_wire import pack_message
-from tests.api.rpc.ticking_port import CALL_S, ECHO, HOLD, MIB, STREAM, Server, Socket
+from tests.api.rpc.ticking_port import CALL_S, ECHO, HOLD, MIB, STREAM, Socket, TickingPort
 from tests.net.http2 import wire
 from tests.support.connections import open_streams
 
@@ -25,8 +25,8 @@ WASTED_MAX = Limits().wasted_frames_max
 
 
 @pytest.fixture
-def server(monkeypatch: pytest.MonkeyPatch) -> Server:
-    server = Server()
+def server(monkeypatch: pytest.MonkeyPatch) -> TickingPort:
+    server = TickingPort()
     monkeypatch.setattr(connection_module, "thread_time", lambda: server.cpu_s)
     return server
 
@@ -34,7 +34,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Server:
 # Floods.
 
 
-def test_flood_gets_a_share_of_the_cpu_time_and_then_its_next_call(server: Server) -> None:
+def test_flood_gets_a_share_of_the_cpu_time_and_then_its_next_call(server: TickingPort) -> None:
     flood = Socket(server)
     flood.calls(HOLD, 2000, reset=True)
     last = flood.calls(ECHO)
@@ -46,7 +46,7 @@ def test_flood_gets_a_share_of_the_cpu_time_and_then_its_next_call(server: Serve
     assert not flood.is_closed
 
 
-def test_resets_that_queued_up_during_our_pause_are_not_slowed(server: Server) -> None:
+def test_resets_that_queued_up_during_our_pause_are_not_slowed(server: TickingPort) -> None:
     client = Socket(server)
     server.clock.now += 10.0
     client.calls(HOLD, 2000, reset=True)
@@ -55,7 +55,7 @@ def test_resets_that_queued_up_during_our_pause_are_not_slowed(server: Server) -
     assert client.answer(last)
 
 
-def test_occasional_resets_among_many_calls_are_not_slowed(server: Server) -> None:
+def test_occasional_resets_among_many_calls_are_not_slowed(server: TickingPort) -> None:
     """A reverse proxy sends the calls of many clients on one connection."""
     proxy = Socket(server)
     for _ in range(200):
@@ -69,7 +69,7 @@ def test_occasional_resets_among_many_calls_are_not_slowed(server: Server) -> No
 
 
 @pytest.mark.parametrize("is_tick_first", [True, False])
-def test_pings_that_queued_up_during_our_pause_are_allowed(server: Server, is_tick_first: bool) -> None:
+def test_pings_that_queued_up_during_our_pause_are_allowed(server: TickingPort, is_tick_first: bool) -> None:
     client = Socket(server)
     client.calls(STREAM)
     server.clock.now += 120.0
@@ -88,7 +88,7 @@ def test_pings_that_queued_up_during_our_pause_are_allowed(server: Server, is_ti
     [b"", PREFACE, wire.PREFACE_AND_SETTINGS + wire.request(flags=0)],
     ids=["none", "preface", "headers"],
 )
-def test_our_pause_does_not_count_against_an_unfinished_start(server: Server, first: bytes) -> None:
+def test_our_pause_does_not_count_against_an_unfinished_start(server: TickingPort, first: bytes) -> None:
     client = Socket(server, first)
     server.clock.suspend(120.0)
     server.clock.advance(7.0)
@@ -97,7 +97,7 @@ def test_our_pause_does_not_count_against_an_unfinished_start(server: Server, fi
     assert client.is_closed
 
 
-def start_large_request(server: Server) -> Socket:
+def start_large_request(server: TickingPort) -> Socket:
     """Return a client whose request was admitted, and has a timeout because another client waits."""
     server.port.backpressure.request_bytes_max = 8 * MIB
     client = Socket(server)
@@ -109,7 +109,7 @@ def start_large_request(server: Server) -> Socket:
     return client
 
 
-def test_our_pause_does_not_count_against_a_large_request(server: Server) -> None:
+def test_our_pause_does_not_count_against_a_large_request(server: TickingPort) -> None:
     start_large_request(server)
     server.clock.suspend(120.0)
     assert not server.held[0].closed
@@ -117,7 +117,7 @@ def test_our_pause_does_not_count_against_a_large_request(server: Server) -> Non
     assert server.held[0].closed
 
 
-def test_slowed_reading_does_not_count_against_a_large_request(server: Server) -> None:
+def test_slowed_reading_does_not_count_against_a_large_request(server: TickingPort) -> None:
     client = start_large_request(server)
     client.calls(HOLD, 6000, reset=True)
     for _ in range(20):
@@ -130,7 +130,7 @@ def test_slowed_reading_does_not_count_against_a_large_request(server: Server) -
 
 @pytest.mark.parametrize("holds", ["request", "response"])
 def test_steady_flood_does_not_stop_the_timeouts(
-    server: Server, monkeypatch: pytest.MonkeyPatch, holds: str
+    server: TickingPort, monkeypatch: pytest.MonkeyPatch, holds: str
 ) -> None:
     monkeypatch.setattr(connection_module, "thread_time", itertools.count(step=0.05).__next__)
     if holds == "request":
@@ -144,7 +144,7 @@ def test_steady_flood_does_not_stop_the_timeouts(
     assert server.held[0].closed if holds == "request" else client.is_closed
 
 
-def test_slowed_reading_does_not_count_against_an_unread_response(server: Server) -> None:
+def test_slowed_reading_does_not_count_against_an_unread_response(server: TickingPort) -> None:
     server.port.backpressure.short_bytes = 1
     client = Socket(server, PREFACE + wire.settings((4, 0)))
     client.calls(ECHO)
@@ -157,7 +157,7 @@ def test_slowed_reading_does_not_count_against_an_unread_response(server: Server
 # Streams and their memory.
 
 
-def test_number_of_streams_is_unlimited_by_default(server: Server) -> None:
+def test_number_of_streams_is_unlimited_by_default(server: TickingPort) -> None:
     client = Socket(server)
     client.calls(STREAM, 10_001)
     last = client.calls(ECHO)
@@ -168,14 +168,14 @@ def test_number_of_streams_is_unlimited_by_default(server: Server) -> None:
 
 @pytest.mark.parametrize(("calls", "lines"), [(2, 0), (3, 1)])
 def test_connection_at_its_limit_of_streams_is_logged(calls: int, lines: int) -> None:
-    server = Server(max_concurrent_streams=3)
+    server = TickingPort(max_concurrent_streams=3)
     Socket(server).calls(STREAM, calls)
     server.clock.advance(5.0)
     assert server.log.find(Delay.STREAMS.value) == [{"remote-addr": "client:1", "streams": 3}] * lines
 
 
 def test_streams_with_small_unread_responses_count_as_request_memory() -> None:
-    server = Server(request_bytes_max=MIB)
+    server = TickingPort(request_bytes_max=MIB)
     client = Socket(server, PREFACE + wire.settings((4, 0)))
     for _ in range(10):
         client.calls(ECHO, 200)
@@ -186,7 +186,7 @@ def test_streams_with_small_unread_responses_count_as_request_memory() -> None:
 
 
 def test_reset_calls_pause_the_reading_while_their_work_holds_too_much_memory() -> None:
-    server = Server(request_bytes_max=MIB)
+    server = TickingPort(request_bytes_max=MIB)
     client = Socket(server)
     client.calls(HOLD, 400, reset=True)
     last = client.calls(ECHO)
@@ -198,7 +198,7 @@ def test_reset_calls_pause_the_reading_while_their_work_holds_too_much_memory() 
     assert wire.data_of(client.frames, last)
 
 
-def test_calls_of_a_lost_connection_are_cancelled_in_steps(server: Server) -> None:
+def test_calls_of_a_lost_connection_are_cancelled_in_steps(server: TickingPort) -> None:
     client = Socket(server)
     client.calls(STREAM, 4 * CANCELS_PER_STEP)
     server.clock.advance(0.0)
@@ -208,7 +208,7 @@ def test_calls_of_a_lost_connection_are_cancelled_in_steps(server: Server) -> No
     assert all(call.closed for call in server.held)
 
 
-def test_client_that_reads_its_response_headers_late_stays_connected(server: Server) -> None:
+def test_client_that_reads_its_response_headers_late_stays_connected(server: TickingPort) -> None:
     server.port.http2_limits = Limits(control_bytes_max=1000)
     client = Socket(server)
     client.connection.pause_writing()

@@ -20,7 +20,7 @@ from etcdpy.net.http1.server import HttpServer
 from etcdpy.state.cluster.urls import parse_urls
 from etcdpy.testing.ports import free_ports
 from tests.api.rpc.grpc_wire import MemoryClient, pack_message
-from tests.api.rpc.ticking_port import HOLD, Server, Socket
+from tests.api.rpc.ticking_port import HOLD, Socket, TickingPort
 from tests.net.http2 import wire
 
 HOUR_S = 3600.0
@@ -60,7 +60,7 @@ def pass_time(server, kernel, seconds):
 @pytest.mark.parametrize("backlog_s", [0.0, HOUR_S])
 @pytest.mark.parametrize("idle_s", [0.3, 0.9, 6.0])
 def test_idle_time_does_not_shorten_a_timeout(kernel, backlog_s, idle_s):
-    server = Server()
+    server = TickingPort()
     kernel.age_s = backlog_s
     client = SplicedSocket(server)
     for _ in range(3):
@@ -71,7 +71,7 @@ def test_idle_time_does_not_shorten_a_timeout(kernel, backlog_s, idle_s):
 
 @pytest.mark.parametrize(("idle_s", "served"), [(0.0, 0), (6.0, 1)])
 def test_the_backlog_delays_only_a_request_that_has_waited_in_it(kernel, idle_s, served):
-    server = Server()
+    server = TickingPort()
     kernel.age_s = HOUR_S
     client = SplicedSocket(server, first=b"")
     pass_time(server, kernel, idle_s)
@@ -81,7 +81,7 @@ def test_the_backlog_delays_only_a_request_that_has_waited_in_it(kernel, idle_s,
 
 
 def test_a_pause_counts_with_its_own_length(kernel):
-    server = Server()
+    server = TickingPort()
     server.port.recent_pause_s = lambda: 2.0
     client = SplicedSocket(server)
     pass_time(server, kernel, 6.0)
@@ -92,7 +92,7 @@ def test_a_pause_counts_with_its_own_length(kernel):
 
 
 def test_a_suspension_counts_only_for_the_calls_that_it_has_delayed(kernel):
-    server = Server()
+    server = TickingPort()
     client = SplicedSocket(server)
     pass_time(server, kernel, 6.0)
     client.hold("200m", 2 * TURN_FRAMES_MAX)

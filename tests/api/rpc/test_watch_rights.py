@@ -27,7 +27,7 @@ TTL_S = 300
 RANGE_STREAM = "/etcdserverpb.KV/RangeStream"
 
 
-class Scene:
+class MemberWithUsers:
     """A member whose scheduler runs only when told to. alice and bob may read and write from `a` to `c`."""
 
     def __init__(self, login):
@@ -111,7 +111,7 @@ class CertifiedCall(RecordingCall):
 
 @pytest.fixture(params=["simple", "jwt", "certificate"])
 def scene(request):
-    return Scene(request.param)
+    return MemberWithUsers(request.param)
 
 
 def values(stream):
@@ -229,7 +229,7 @@ def test_a_new_watch_needs_the_right_to_its_whole_range(scene, user, key, range_
 
 
 def test_a_stale_jwt_is_refused_with_the_error_that_makes_a_client_log_in_again():
-    scene = Scene("jwt")
+    scene = MemberWithUsers("jwt")
     alice = UserStream(scene.service, scene.call("alice"))
     scene.grant("bob", Permission.READ)
     alice.create()
@@ -266,7 +266,7 @@ def test_the_proxy_learns_which_watches_have_the_same_user(scene):
 
 
 def test_enabling_authentication_checks_the_whole_range():
-    scene = Scene("certificate")
+    scene = MemberWithUsers("certificate")
     scene.auth.disable(pb.AuthDisableRequest())
     bob = scene.watch("bob", range_end=b"d")
     scene.auth.enable(pb.AuthEnableRequest())
@@ -297,7 +297,7 @@ def test_a_watch_ends_if_part_of_its_range_is_withdrawn(scene):
 @pytest.mark.parametrize("in_snapshot", [False, True], ids=["entry", "snapshot"])
 @pytest.mark.parametrize("login", ["simple", "jwt"])
 def test_a_new_password_ends_the_watches_of_the_old_one(login, in_snapshot):
-    scene = Scene(login)
+    scene = MemberWithUsers(login)
     alice, bob = scene.watch("alice"), scene.watch("bob")
     scene.clock.now += TTL_S + 1
     scene.install_snapshot(change_password) if in_snapshot else change_password(scene)
@@ -367,7 +367,7 @@ def test_a_change_that_takes_nothing_from_a_user_ends_none_of_its_streams(scene,
 
 @pytest.mark.parametrize("login", ["simple", "jwt"])
 def test_the_same_password_ends_the_earlier_tokens(login):
-    scene = Scene(login)
+    scene = MemberWithUsers(login)
     token, other = (scene.call(user).metadata["token"] for user in ("alice", "bob"))
     keep_password(scene)
     assert scene.auth.identify(other).username == "bob"
@@ -378,7 +378,7 @@ def test_the_same_password_ends_the_earlier_tokens(login):
 
 
 def test_a_keep_alive_outlives_a_jwt_from_before_the_change_of_another_user():
-    scene = Scene("jwt")
+    scene = MemberWithUsers("jwt")
     scene.member.state.lessor.grant(1, 60)
     router, call = make_router(scene.member, Health()), scene.call("alice")
     remove_another_user(scene)
@@ -391,7 +391,7 @@ def test_a_keep_alive_outlives_a_jwt_from_before_the_change_of_another_user():
 
 
 def test_a_new_password_ends_no_watch_of_a_certificate():
-    scene = Scene("certificate")
+    scene = MemberWithUsers("certificate")
     alice = scene.watch("alice")
     change_password(scene)
     scene.settle()
@@ -400,7 +400,7 @@ def test_a_new_password_ends_no_watch_of_a_certificate():
 
 
 def test_a_new_user_does_not_inherit_the_watches_of_a_certificate():
-    scene = Scene("certificate")
+    scene = MemberWithUsers("certificate")
     alice = scene.watch("alice")
     delete_user(scene)
     scene.add_user("alice")
@@ -411,7 +411,7 @@ def test_a_new_user_does_not_inherit_the_watches_of_a_certificate():
 
 
 def test_a_stream_without_watches_serves_the_new_user_of_its_certificate():
-    scene = Scene("certificate")
+    scene = MemberWithUsers("certificate")
     alice = scene.watch("alice")
     alice.send(cancel_request={"watch_id": 0})
     replace_user(scene)
@@ -436,7 +436,7 @@ def test_no_progress_is_reported_past_a_withheld_event(scene):
 @pytest.mark.parametrize("place", [0, -1])
 @pytest.mark.parametrize("later_steps", [0, 1, 2])
 def test_a_withdrawal_during_the_check_of_another_is_not_missed(steps, later_steps, place):
-    scene = Scene("simple")
+    scene = MemberWithUsers("simple")
     scene.grant("alice", Permission.READ, b"x", b"")
     keys = [b"a"] * (2 * STEP_WATCHERS_MAX + 1)
     keys[place] = b"x"
@@ -463,7 +463,7 @@ def test_withdrawals_in_a_row_share_a_pass_over_many_streams_and_leak_nothing_me
 
     loop = SimpleNamespace(call_later=call_later)
     monkeypatch.setattr("asyncio.get_running_loop", lambda: loop)
-    scene = Scene("certificate")
+    scene = MemberWithUsers("certificate")
     alice = scene.watch("alice")
     others = [scene.watch("bob") for _ in range(RESTING_STREAMS_MIN)]
     scene.grant("bob", Permission.READ)
@@ -481,7 +481,7 @@ def test_withdrawals_in_a_row_share_a_pass_over_many_streams_and_leak_nothing_me
 
 
 def test_watchers_are_checked_and_removed_in_steps(monkeypatch):
-    scene = Scene("simple")
+    scene = MemberWithUsers("simple")
     count = 4 * STEP_WATCHERS_MAX
     alice = scene.watch("alice", *[b"a"] * count)
     checked, may_read = [], scene.auth.may_read
@@ -510,7 +510,7 @@ WAITING_CALLS = {
 
 @pytest.mark.parametrize("path", WAITING_CALLS)
 def test_a_call_that_waits_on_a_watch_ends(path):
-    scene = Scene("simple")
+    scene = MemberWithUsers("simple")
     scene.member.state.lessor.grant(1, 60)
     scene.member.write(b"a/0", b"leader")
     router, call = make_router(scene.member, Health()), scene.call("alice")
@@ -559,7 +559,7 @@ def renew(call):
 @pytest.mark.parametrize("path", LONG_CALLS)
 @pytest.mark.parametrize("login", ["simple", "jwt"])
 def test_a_long_call_ends_with_its_login(login, path, change, in_snapshot):
-    scene = Scene(login)
+    scene = MemberWithUsers(login)
     alice, bob = start_long_calls(scene, path, ["alice", "bob"])
     scene.clock.now += TTL_S + 1
     scene.install_snapshot(change) if in_snapshot else change(scene)
@@ -573,7 +573,7 @@ def test_a_long_call_ends_with_its_login(login, path, change, in_snapshot):
 
 @pytest.mark.parametrize("change", [change_password, delete_user])
 def test_the_long_calls_of_a_certificate_end_only_with_its_user(change):
-    scene = Scene("certificate")
+    scene = MemberWithUsers("certificate")
     calls = start_long_calls(scene, "/etcdserverpb.Maintenance/Snapshot", ["alice"] * (STEP_CALLS_MAX + 1))
     change(scene)
     scene.settle()
@@ -582,7 +582,7 @@ def test_the_long_calls_of_a_certificate_end_only_with_its_user(change):
 
 @pytest.mark.parametrize("path", ["/v3electionpb.Election/Campaign", "/v3lockpb.Lock/Lock"])
 def test_a_waiter_whose_password_has_changed_leaves_no_key(path):
-    scene = Scene("simple")
+    scene = MemberWithUsers("simple")
     start_long_calls(scene, path, ["alice"])
     assert scene.member.state.store.get(b"a/1") is not None
     change_password(scene)
@@ -604,7 +604,7 @@ def test_a_long_call_outlives_its_token_and_other_passwords(scene, path, is_expi
 
 
 def test_a_usage_scan_ends_with_the_right_to_read_its_prefix():
-    scene, waiting = Scene("simple"), []
+    scene, waiting = MemberWithUsers("simple"), []
     scene.member.scan_usage = lambda _, caller: waiting.append(caller)
     calls = [scene.call(user) for user in ("alice", "bob", "root")]
     for call in calls:
@@ -622,7 +622,7 @@ def test_a_usage_scan_ends_with_the_right_to_read_its_prefix():
 
 @pytest.mark.parametrize("method", ["snapshot", "usage"])
 def test_a_call_of_root_that_has_waited_is_checked_again(method):
-    scene, waiting = Scene("simple"), []
+    scene, waiting = MemberWithUsers("simple"), []
     scene.auth.user_grant_role(pb.AuthUserGrantRoleRequest(user="alice", role="root"))
     scene.member.open_snapshot = waiting.append
     scene.member.scan_usage = lambda _, caller: waiting.append(caller)

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.land
 FAR = 1 + AHEAD_MAX + 1  # an empty store is at revision 1
 
 
-class Scene:
+class SteppedStream:
     """A stream at a member whose reads and timers end when the test says so."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *, is_rewound: bool = False) -> None:
@@ -59,12 +59,12 @@ class Scene:
 
 
 @pytest.fixture
-def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
-    return Scene(monkeypatch)
+def scene(monkeypatch: pytest.MonkeyPatch) -> SteppedStream:
+    return SteppedStream(monkeypatch)
 
 
 @pytest.mark.parametrize("start", [FAR, 10**13, 2**62 - 1])
-def test_a_far_start_is_cancelled_after_a_read_and_a_pause(scene: Scene, start: int) -> None:
+def test_a_far_start_is_cancelled_after_a_read_and_a_pause(scene: SteppedStream, start: int) -> None:
     scene.create(start)
     assert scene.end_pause() == []
     scene.end_read()
@@ -78,7 +78,7 @@ def test_a_far_start_is_cancelled_after_a_read_and_a_pause(scene: Scene, start: 
 
 
 @pytest.mark.parametrize("start", [5, FAR - 1, 2**62, 2**63 - 3])
-def test_a_near_or_unreachable_start_needs_no_read(scene: Scene, start: int) -> None:
+def test_a_near_or_unreachable_start_needs_no_read(scene: SteppedStream, start: int) -> None:
     scene.create(start)
     assert not scene.member.delayed
     scene.write(4)
@@ -88,7 +88,7 @@ def test_a_near_or_unreachable_start_needs_no_read(scene: Scene, start: int) -> 
 
 
 def test_a_near_start_is_cancelled_only_soon_after_a_rewind(monkeypatch: pytest.MonkeyPatch) -> None:
-    scene = Scene(monkeypatch, is_rewound=True)
+    scene = SteppedStream(monkeypatch, is_rewound=True)
     scene.create(2**62, 1)
     scene.create(3, 2)
     scene.create(4, 3)
@@ -101,7 +101,7 @@ def test_a_near_start_is_cancelled_only_soon_after_a_rewind(monkeypatch: pytest.
     assert not scene.member.delayed
 
 
-def test_a_member_that_only_lags_keeps_the_watch(scene: Scene) -> None:
+def test_a_member_that_only_lags_keeps_the_watch(scene: SteppedStream) -> None:
     scene.create(FAR)
     scene.write(1)
     scene.end_read()
@@ -109,7 +109,7 @@ def test_a_member_that_only_lags_keeps_the_watch(scene: Scene) -> None:
     assert scene.member.state.hub.synced_watchers == 1
 
 
-def test_a_failed_read_is_repeated_and_ends_nothing(scene: Scene) -> None:
+def test_a_failed_read_is_repeated_and_ends_nothing(scene: SteppedStream) -> None:
     scene.create(FAR)
     scene.member.read_error = Stopped()
     scene.end_read()
@@ -119,7 +119,7 @@ def test_a_failed_read_is_repeated_and_ends_nothing(scene: Scene) -> None:
     assert scene.end_pause() == [(0, 1)]
 
 
-def test_a_read_decides_only_about_the_watches_before_it(scene: Scene) -> None:
+def test_a_read_decides_only_about_the_watches_before_it(scene: SteppedStream) -> None:
     for watch_id in (1, 2, 3):
         scene.create(FAR, watch_id)
     scene.end_read()
@@ -129,7 +129,7 @@ def test_a_read_decides_only_about_the_watches_before_it(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("is_decided", [False, True])
-def test_a_new_watch_with_the_same_id_is_not_cancelled(scene: Scene, is_decided: bool) -> None:
+def test_a_new_watch_with_the_same_id_is_not_cancelled(scene: SteppedStream, is_decided: bool) -> None:
     scene.create(FAR, 7)
     if is_decided:
         scene.end_read()

@@ -25,7 +25,7 @@ HOLD, ECHO, STREAM = "/test.Service/Hold", "/test.Service/Echo", "/test.Service/
 CALL_S = 0.001
 
 
-class Server:
+class TickingPort:
     """A port with its ticks. Calls of HOLD and STREAM stay in `held`; ECHO responds at once."""
 
     def __init__(
@@ -70,7 +70,7 @@ class Server:
 class Socket:
     """A client and the server's transport for it."""
 
-    def __init__(self, server: Server, first: bytes = wire.PREFACE_AND_SETTINGS) -> None:
+    def __init__(self, server: TickingPort, first: bytes = wire.PREFACE_AND_SETTINGS) -> None:
         self.frames: list[wire.Frame] = []
         self.is_closed = False
         self._server = server

@@ -9,7 +9,7 @@ import pytest
 
 from etcdpy.client import Client, rpcs
 from etcdpy.proto import rpc_pb2 as pb
-from tests.operations.backup.rolling_back import LISTS, PATIENT, QUICK, Scene
+from tests.operations.backup.rolling_back import LISTS, PATIENT, QUICK, PrefixScene
 from tests.support.programs import BOTH_KINDS
 from tests.support.server import Server
 
@@ -20,7 +20,7 @@ TWENTY = {f"k{number:02}": "new" for number in range(20)}
 PREFIXES = (f"/files{number}/" for number in itertools.count())
 
 
-class FileScene(Scene):
+class FileScene(PrefixScene):
     """A scene with a file for its prefix."""
 
     def __init__(self, endpoint, client, directory, capfd, monkeypatch):

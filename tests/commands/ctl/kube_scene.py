@@ -29,7 +29,7 @@ from tests.commands.ctl.kube_objects import (
     Stored,
     volume,
 )
-from tests.operations.backup.rolling_back import OFTEN, PATIENT, QUICK, Scene, wait_until_archived
+from tests.operations.backup.rolling_back import OFTEN, PATIENT, QUICK, PrefixScene, wait_until_archived
 from tests.support.programs import BOTH_KINDS
 from tests.support.server import Server
 
@@ -58,7 +58,7 @@ class Clock:
             self.actions.pop(0)()
 
 
-class KubeScene(Scene):
+class KubeScene(PrefixScene):
     def store(self, *objects):
         return self.put({one.key: one.value for one in objects})
 

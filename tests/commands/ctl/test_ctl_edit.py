@@ -14,7 +14,7 @@ from etcdpy.client import Client, rpcs
 from etcdpy.client.errors import Code, DeadlineExceeded
 from etcdpy.commands.ctl.edit.draft import Draft
 from etcdpy.proto import rpc_pb2 as pb
-from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
+from tests.operations.backup.rolling_back import PATIENT, QUICK, PrefixScene
 from tests.support.programs import BOTH_KINDS, clean_environment
 from tests.support.server import Server
 
@@ -25,7 +25,7 @@ PREFIXES = (f"/edit{number}/" for number in itertools.count())
 SAVE = 'echo new > "$1"'
 
 
-class EditScene(Scene):
+class EditScene(PrefixScene):
     """A scene with the key `k`, and an editor that is a shell script."""
 
     def __init__(self, endpoint, client, script, capfd, monkeypatch):

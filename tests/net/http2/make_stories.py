@@ -14,7 +14,7 @@ import grpc
 import hpack
 
 from tests.net.http2.nghttp2 import Deflater
-from tests.net.http2.shell import Server
+from tests.net.http2.shell import ThreadedServer
 from tests.net.http2.stories import DIRECTORY, make_lists
 from tests.net.http2.wire import CONTINUATION, HEADERS, PADDED, WITH_PRIORITY, cut_frames
 
@@ -69,7 +69,7 @@ def blocks_of(record: bytes) -> list[bytes]:
     return blocks
 
 
-def from_wire(name: str, encoder: str, server: Server) -> None:
+def from_wire(name: str, encoder: str, server: ThreadedServer) -> None:
     record = max((bytes(one.record) for one in server.connections), key=len)
     reader = hpack.Decoder()
     cases = []
@@ -81,7 +81,10 @@ def from_wire(name: str, encoder: str, server: Server) -> None:
 
 
 def from_grpcio() -> None:
-    with Server(recording=True) as server, grpc.insecure_channel(f"127.0.0.1:{server.port}") as channel:
+    with (
+        ThreadedServer(recording=True) as server,
+        grpc.insecure_channel(f"127.0.0.1:{server.port}") as channel,
+    ):
         for number, fields in enumerate(short_lists(3)):
             metadata = [(a, b) for a, b in fields[7:] if a.startswith(("x-", "auth"))]
             call = channel.unary_unary(dict(fields)[":path"])
@@ -92,7 +95,7 @@ def from_grpcio() -> None:
 def from_etcdctl() -> None:
     program = shutil.which("etcdctl")
     assert program is not None, "etcdctl is needed"
-    with Server(recording=True) as server:
+    with ThreadedServer(recording=True) as server:
         # This command makes many calls on one connection and accepts empty responses.
         command = [program, f"--endpoints=127.0.0.1:{server.port}", "check", "perf", "--load=s"]
         environment = {**os.environ, "ETCDCTL_API": "3"}
@@ -101,7 +104,7 @@ def from_etcdctl() -> None:
         from_wire("grpc-go-etcdctl", "grpc-go in etcdctl", server)
 
 
-def truncate_records(server: Server, requests: int = 60) -> None:
+def truncate_records(server: ThreadedServer, requests: int = 60) -> None:
     """Truncate each record after its first requests."""
     for one in server.connections:
         position = 24

@@ -24,7 +24,7 @@ PIECE = bytes(range(256)) * 1024
 class Connection(asyncio.Protocol):
     """The server's side of one connection."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: ThreadedServer) -> None:
         self.server = server
         self.loop = asyncio.get_running_loop()
         self.engine = Engine(self, server.limits, now=self.loop.time())
@@ -95,8 +95,8 @@ class Connection(asyncio.Protocol):
         pass
 
 
-class Server:
-    """Runs the server in a thread: `with Server() as server: ... server.port`."""
+class ThreadedServer:
+    """Runs the server in a thread: `with ThreadedServer() as server: ... server.port`."""
 
     def __init__(self, limits: Limits | None = None, *, recording: bool = False) -> None:
         self.limits = limits
@@ -110,7 +110,7 @@ class Server:
     def run(self, work: Coroutine[object, object, object]) -> None:
         asyncio.run_coroutine_threadsafe(work, self._loop).result(60)
 
-    def __enter__(self) -> Server:
+    def __enter__(self) -> ThreadedServer:
         self._thread.start()
         self.run(self._listen())
         return self

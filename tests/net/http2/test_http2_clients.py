@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.net.http2 import Limits
-from tests.net.http2.shell import PIECE, Server
+from tests.net.http2.shell import PIECE, ThreadedServer
 from tests.support.tiers import installed_program
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ def run(program: str, *arguments: str, timeout: float = 60.0) -> subprocess.Comp
 
 
 def test_h2load_gets_all_responses_on_many_streams() -> None:
-    with Server() as server:
+    with ThreadedServer() as server:
         done = run(
             "h2load", "-n", "20000", "-c", "10", "-m", "100", f"http://127.0.0.1:{server.port}/bytes/300"
         )
@@ -38,7 +38,7 @@ def test_h2load_gets_all_responses_on_many_streams() -> None:
 def test_h2load_gets_all_responses_with_small_windows(tmp_path: Path) -> None:
     data = tmp_path / "data"
     data.write_bytes(PIECE[:100_000])
-    with Server(Limits(connection_window_bytes=65_535, stream_window_bytes=20_000)) as server:
+    with ThreadedServer(Limits(connection_window_bytes=65_535, stream_window_bytes=20_000)) as server:
         url = f"http://127.0.0.1:{server.port}/x"
         done = run("h2load", "-n", "200", "-c", "2", "-m", "20", "-d", str(data), url)
         assert "200 succeeded, 0 failed, 0 errored, 0 timeout" in done.stdout
@@ -63,7 +63,7 @@ def test_h2load_gets_all_responses_with_small_windows(tmp_path: Path) -> None:
 
 
 def test_nghttp_reports_no_error_with_large_responses() -> None:
-    with Server() as server:
+    with ThreadedServer() as server:
         urls = [f"http://127.0.0.1:{server.port}/bytes/{size}" for size in (0, 1, 16_384, 16_385, 3_000_000)]
         done = run("nghttp", "-nv", *urls)
         for one in ("GOAWAY frame", "send GOAWAY"):
@@ -76,7 +76,7 @@ def test_nghttp_reports_no_error_with_large_responses() -> None:
 
 def test_curl_receives_a_hundred_megabytes() -> None:
     size = 100_000_000
-    with Server() as server:
+    with ThreadedServer() as server:
         path = installed_program("curl")
         url = f"http://127.0.0.1:{server.port}/bytes/{size}"
         done = subprocess.run(
@@ -90,7 +90,7 @@ def test_curl_receives_a_hundred_megabytes() -> None:
 def test_curl_sends_ten_megabytes(tmp_path: Path) -> None:
     data = tmp_path / "data"
     data.write_bytes(PIECE * 40)
-    with Server() as server:
+    with ThreadedServer() as server:
         url = f"http://127.0.0.1:{server.port}/x"
         run("curl", "-sS", "--http2-prior-knowledge", "--data-binary", f"@{data}", "-o", os.devnull, url)
         assert server.connections[0].body_bytes == len(PIECE) * 40
@@ -99,7 +99,7 @@ def test_curl_sends_ten_megabytes(tmp_path: Path) -> None:
 
 def test_concurrent_calls_of_grpcio_succeed() -> None:
     grpc = pytest.importorskip("grpc")
-    with Server() as server:
+    with ThreadedServer() as server:
         with grpc.insecure_channel(f"127.0.0.1:{server.port}") as channel:
             call = channel.unary_unary("/etcdserverpb.KV/Put")
 
@@ -118,7 +118,7 @@ def test_concurrent_calls_of_grpcio_succeed() -> None:
 
 
 def test_etcdctl_can_make_calls() -> None:
-    with Server() as server:
+    with ThreadedServer() as server:
         for _ in range(3):
             run("etcdctl", f"--endpoints=127.0.0.1:{server.port}", "put", "a", "b")
         assert server.requests >= 3

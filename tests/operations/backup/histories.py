@@ -1,4 +1,4 @@
-"""Runs `etcdpyctl history` for a `Scene`, and decodes its rows."""
+"""Runs `etcdpyctl history` for a `PrefixScene`, and decodes its rows."""
 
 import base64
 import json

@@ -25,7 +25,7 @@ LISTS = ("create", "change", "delete", "created", "changed", "deleted", "leased"
 OFTEN = "--backup-interval=100ms"
 
 
-class Scene:
+class PrefixScene:
     """The keys with one prefix on a server. Keys are given and returned without the prefix.
 
     Attributes:

@@ -22,7 +22,7 @@ from etcdpy.commands.ctl.main import run_command
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.histories import history, history_text, run_in_bash
-from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
+from tests.operations.backup.rolling_back import PATIENT, QUICK, PrefixScene
 from tests.support.programs import BOTH_KINDS, old_kind
 from tests.support.server import Server
 
@@ -42,7 +42,7 @@ def server(request, tmp_path_factory):
 @pytest.fixture
 def scene(server, capfd, monkeypatch):
     with Client(server.endpoint, timeout=30) as client:
-        yield Scene(server.endpoint, client, f"/{next(ROOTS)}/", capfd, monkeypatch)
+        yield PrefixScene(server.endpoint, client, f"/{next(ROOTS)}/", capfd, monkeypatch)
 
 
 def put_many(scene, number):
@@ -206,7 +206,7 @@ def test_a_shell_runs_the_command_for_an_odd_key(scene, key):
 
 def test_a_user_needs_only_the_right_to_read_the_prefix(server, tmp_path, capfd, monkeypatch):
     with Server(server.kind, tmp_path, QUICK) as own, Client(own.endpoint, timeout=30) as client:
-        scene = Scene(own.endpoint, client, "/app/", capfd, monkeypatch)
+        scene = PrefixScene(own.endpoint, client, "/app/", capfd, monkeypatch)
         written = scene.put(a="1")
         scene.clear()
         for command in (
@@ -243,7 +243,7 @@ def test_silence_ends_the_search_if_no_progress_is_sent(scene, monkeypatch):
 @pytest.mark.explore
 def test_early_progress_of_an_old_etcd_hides_nothing(tmp_path, capfd, monkeypatch):
     with Server(old_kind(), tmp_path, QUICK) as old, Client(old.endpoint, timeout=30) as client:
-        scene = Scene(old.endpoint, client, "/app/", capfd, monkeypatch)
+        scene = PrefixScene(old.endpoint, client, "/app/", capfd, monkeypatch)
         written = scene.put(a="1")
         scene.clear()
         found = history(scene, "--command-timeout=10s", code=1)

@@ -19,7 +19,7 @@ from etcdpy.operations.backup.format import Gap
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.histories import history, history_text
-from tests.operations.backup.rolling_back import OFTEN, PATIENT, QUICK, Scene, wait_until_archived
+from tests.operations.backup.rolling_back import OFTEN, PATIENT, QUICK, PrefixScene, wait_until_archived
 from tests.releases import stored_data
 from tests.releases.stored_archive import KEY, OF_RELEASES, name_of
 from tests.support.backups import generate_identity
@@ -51,7 +51,7 @@ def start(candidate, url, tmp_path, capfd, monkeypatch):
                 wait_until_archived(url, 1)
             else:
                 monkeypatch.setattr(past, "UPLOAD_WAIT_S", 0)
-            return Scene(server.endpoint, client, "/app/", capfd, monkeypatch)
+            return PrefixScene(server.endpoint, client, "/app/", capfd, monkeypatch)
 
         yield start_server
 

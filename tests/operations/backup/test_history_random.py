@@ -10,7 +10,7 @@ import pytest
 from etcdpy.commands.ctl.history.changes import LISTED_DELETIONS_MAX
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.histories import history
-from tests.operations.backup.rolling_back import OFTEN, PATIENT, Scene, wait_until_archived
+from tests.operations.backup.rolling_back import OFTEN, PATIENT, PrefixScene, wait_until_archived
 from tests.support.client import Client
 from tests.support.programs import Kind
 from tests.support.quorum import MixedCluster
@@ -147,7 +147,7 @@ def test_history_equals_an_independent_record(candidate, reference, seed, tmp_pa
             writers.senders[last] = ("root", cluster.members[0].name)
             assert watch.wait(lambda last=last: watch.responses[-1].events[-1].kv.mod_revision == last)
             root.call(pb.CompactionRequest(revision=last))
-            scene = Scene(cluster.members[0].endpoint, None, "/app/", capfd, monkeypatch)
+            scene = PrefixScene(cluster.members[0].endpoint, None, "/app/", capfd, monkeypatch)
             if leader is cluster.members[0]:
                 scene.run(f"--endpoints={scene.endpoint}", *PATIENT, "--user=root:pw", "backup", "now")
         found = history(scene, f"--from-backup={url}", "--user=ann:pw", "--limit=0")

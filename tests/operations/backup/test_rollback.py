@@ -28,7 +28,7 @@ from etcdpy.commands.ctl.main import ROOT
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
 from etcdpy.proto import rpc_pb2 as pb
-from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
+from tests.operations.backup.rolling_back import PATIENT, QUICK, PrefixScene
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.programs import BOTH_KINDS, built_kind, clean_environment
 from tests.support.quorum import MixedCluster
@@ -74,7 +74,7 @@ def served(request, tmp_path_factory):
 
 @pytest.fixture
 def scene(served, capfd, monkeypatch):
-    return Scene(*served, next(PREFIXES), capfd, monkeypatch)
+    return PrefixScene(*served, next(PREFIXES), capfd, monkeypatch)
 
 
 @pytest.fixture
@@ -477,7 +477,7 @@ def test_permissions_are_checked_before_the_first_write(scene):
 )
 def test_invalid_command_lines_need_no_connection(line, text, capfd, monkeypatch):
     monkeypatch.setattr(steps, "open_quiet_client", None)
-    scene = Scene("", None, "", capfd, monkeypatch)
+    scene = PrefixScene("", None, "", capfd, monkeypatch)
     scene.run("rollback", *shlex.split(line), "--yes", code=128)
     assert text in scene.errors
 
@@ -558,7 +558,7 @@ def test_the_leader_is_killed_during_a_rollback(request, kind, tmp_path, capfd, 
         leader, followers = cluster.leader(), cluster.followers()
         with Client(followers[0].endpoint, timeout=30) as client:
             endpoints = ",".join(member.endpoint for member in (leader, *followers))
-            scene = Scene(endpoints, client, "/app/", capfd, monkeypatch)
+            scene = PrefixScene(endpoints, client, "/app/", capfd, monkeypatch)
             monkeypatch.setattr(writer, "RETRY_SECONDS", RETRY_SECONDS)
             then = scene.put(TWELVE)
             scene.clear()

@@ -15,7 +15,7 @@ from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 from etcdpy.operations.backup.directory_store import TEMPORARY_MARK
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
-from tests.operations.backup.rolling_back import OFTEN, PATIENT, QUICK, Scene, wait_until_archived
+from tests.operations.backup.rolling_back import OFTEN, PATIENT, QUICK, PrefixScene, wait_until_archived
 from tests.support.backups import generate_identity
 from tests.support.programs import reference_program
 from tests.support.server import Server
@@ -35,7 +35,7 @@ def start(tmp_path, capfd, monkeypatch):
         def start_server(server):
             stack.close()
             client = stack.enter_context(Client(stack.enter_context(server).endpoint, timeout=30))
-            return Scene(server.endpoint, client, "/app/", capfd, monkeypatch)
+            return PrefixScene(server.endpoint, client, "/app/", capfd, monkeypatch)
 
         yield start_server
 

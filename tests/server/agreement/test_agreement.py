@@ -17,10 +17,10 @@ from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
-from tests.server.agreement.scene import (
+from tests.server.agreement.comparing_cluster import (
     KEY,
     LOST_CHANGES,
-    Scene,
+    ComparingCluster,
     act_as_etcd,
     damage,
     ids,
@@ -46,7 +46,7 @@ pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces t
 @pytest.mark.release
 @pytest.mark.parametrize("fault", ["skipped entry", "skipped key"])
 def test_a_wrong_member_steps_aside_and_waits_for_a_person(fault):
-    scene = Scene()
+    scene = ComparingCluster()
     wrong, leader = scene.wrong, scene.first_leader
     database = scene.go_wrong(wrong, fault)
     scene.run_without_outage(lambda: damage(wrong).is_outvoted, leader, scene.right)
@@ -62,7 +62,7 @@ def test_a_wrong_member_steps_aside_and_waits_for_a_person(fault):
 
 
 def test_a_member_whose_index_explains_the_difference_is_repaired_and_keeps_its_file():
-    scene = Scene()
+    scene = ComparingCluster()
     database = scene.go_wrong(scene.wrong, "hidden key")
     scene.run_until(lambda: scene.wrong.machine.database is not database)
     scene.await_agreement()
@@ -72,7 +72,7 @@ def test_a_member_whose_index_explains_the_difference_is_repaired_and_keeps_its_
 
 
 def test_a_changed_index_entry_does_not_decide_a_compare():
-    scene = Scene()
+    scene = ComparingCluster()
     wrong = scene.wrong
     entry = wrong.machine.database.buckets[Bucket.INDEX][KEY]
     revision = wrong.member.state.store.current(KEY).mod_revision
@@ -85,7 +85,7 @@ def test_a_changed_index_entry_does_not_decide_a_compare():
 
 
 def test_an_outvoted_leader_hands_over():
-    scene = Scene()
+    scene = ComparingCluster()
     scene.go_wrong(scene.first_leader, "skipped key")
     scene.run_until(lambda: scene.leader() not in (None, scene.first_leader))
     assert damage(scene.first_leader).is_outvoted
@@ -96,7 +96,7 @@ def test_an_outvoted_leader_hands_over():
 @pytest.mark.parametrize("then", ["nothing", "many writes", "a compaction"])
 def test_a_record_that_changes_before_it_is_stored_is_noticed(role, then, monkeypatch):
     monkeypatch.setattr(comparison, "STORED_REVISIONS_MAX", 3)
-    scene = Scene()
+    scene = ComparingCluster()
     wrong, scene.right = scene.roles[role], scene.roles[role - 1]
     with patch.object(comparison.Comparison, "tick"):
         store_wrongly(scene, wrong)
@@ -119,7 +119,7 @@ def flush_by_hand(backend):
 
 
 def test_stored_records_are_compared_although_members_flush_at_different_times():
-    scene = Scene()
+    scene = ComparingCluster()
     *others, wrong = sorted(scene.processes, key=lambda one: one.machine.id)
     scene.right = others[0]
     for process in scene.processes:
@@ -135,7 +135,7 @@ def test_stored_records_are_compared_although_members_flush_at_different_times()
 
 
 def test_stored_records_are_still_compared_after_a_restart():
-    scene = Scene()
+    scene = ComparingCluster()
     first, *later = sorted(scene.processes, key=lambda one: one.machine.id)
     wrong = scene.restart(later[-1])
     scene.right = first
@@ -146,7 +146,7 @@ def test_stored_records_are_still_compared_after_a_restart():
 
 def test_equal_marks_do_not_confirm_a_member_whose_stored_records_differ(monkeypatch):
     monkeypatch.setattr(comparison, "STORED_REVISIONS_MAX", 0)
-    scene = Scene()
+    scene = ComparingCluster()
     store_wrongly(scene, scene.wrong)
     scene.run_for(3)
     scene.restart(scene.right)
@@ -155,7 +155,7 @@ def test_equal_marks_do_not_confirm_a_member_whose_stored_records_differ(monkeyp
 
 @pytest.mark.parametrize("is_compacted", [False, True])
 def test_a_difference_from_before_a_restart_is_noticed(is_compacted):
-    scene = Scene()
+    scene = ComparingCluster()
     with patch.object(comparison.Comparison, "tick"):
         scene.go_wrong(scene.wrong, "skipped key")
         if is_compacted:
@@ -168,7 +168,7 @@ def test_a_difference_from_before_a_restart_is_noticed(is_compacted):
 
 
 def test_an_outvoted_member_stays_aside_after_a_restart_without_its_peers():
-    scene = Scene()
+    scene = ComparingCluster()
     scene.go_wrong(scene.wrong, "skipped key")
     scene.run_for(4)
     scene.disconnect(scene.wrong, *scene.others(scene.wrong))
@@ -179,7 +179,7 @@ def test_an_outvoted_member_stays_aside_after_a_restart_without_its_peers():
 
 
 def test_no_member_serves_if_all_differ():
-    scene = Scene()
+    scene = ComparingCluster()
     scene.go_wrong(scene.wrong, "skipped key")
     scene.run_until(lambda: damage(scene.wrong).is_outvoted)
     scene.go_wrong(scene.right, "skipped entry", at=scene.first_leader)
@@ -188,7 +188,7 @@ def test_no_member_serves_if_all_differ():
 
 
 def test_a_disagreement_ends_when_all_records_are_equal_again():
-    scene = Scene()
+    scene = ComparingCluster()
     scene.go_wrong(scene.wrong, "skipped key")
     scene.run_until(lambda: damage(scene.wrong).is_outvoted)
     scene.propose(scene.right, "delete_range", pb.DeleteRangeRequest(key=KEY))
@@ -202,7 +202,7 @@ def test_a_disagreement_ends_when_all_records_are_equal_again():
 
 
 def test_moving_the_file_away_gets_an_outvoted_member_the_data_of_the_majority():
-    scene = Scene(snapshot_count=5)
+    scene = ComparingCluster(snapshot_count=5)
     scene.go_wrong(scene.wrong, "skipped entry")
     scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
     assert not damage(scene.move_file_away(scene.wrong)).has_file
@@ -210,13 +210,13 @@ def test_moving_the_file_away_gets_an_outvoted_member_the_data_of_the_majority()
 
 
 def test_a_database_that_is_rebuilt_from_the_log_is_not_blamed_for_the_old_difference():
-    scene = Scene()
+    scene = ComparingCluster()
     scene.go_wrong(scene.wrong, "skipped entry")
     scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
     with patch.object(Logger, "error") as error:
         with patch.object(comparison.Comparison, "tick"):
             rebuilt = scene.move_file_away(scene.wrong)
-            rebuilt.machine.database.is_faulty = True  # `Scene` has changed the digest in between
+            rebuilt.machine.database.is_faulty = True  # `ComparingCluster` has changed the digest in between
             scene.run_for(5)
             assert (damage(rebuilt).has_file, damage(rebuilt).is_outvoted) == (True, True)
             assert obstacle(rebuilt) == NOT_COMPARED
@@ -225,7 +225,7 @@ def test_a_database_that_is_rebuilt_from_the_log_is_not_blamed_for_the_old_diffe
 
 
 def test_a_member_without_a_database_waits_for_the_majority_and_not_for_a_decision():
-    scene = Scene(snapshot_count=5)
+    scene = ComparingCluster(snapshot_count=5)
     scene.go_wrong(scene.wrong, "skipped entry")
     scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
     majority = scene.others(scene.wrong)
@@ -240,7 +240,7 @@ def test_a_member_without_a_database_waits_for_the_majority_and_not_for_a_decisi
 
 
 def test_a_member_that_still_differs_after_a_restart_waits_for_a_person_again():
-    scene = Scene()
+    scene = ComparingCluster()
     scene.go_wrong(scene.wrong, "skipped entry")
     scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
     wrong = scene.restart(scene.wrong)
@@ -249,7 +249,7 @@ def test_a_member_that_still_differs_after_a_restart_waits_for_a_person_again():
 
 
 def test_later_damage_does_not_explain_a_difference():
-    scene = Scene(snapshot_count=5)
+    scene = ComparingCluster(snapshot_count=5)
     database = scene.go_wrong(scene.wrong, "skipped key")
     scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
     halt(scene.wrong)
@@ -260,7 +260,7 @@ def test_later_damage_does_not_explain_a_difference():
 
 
 def test_a_damaged_checksum_is_repaired():
-    scene = Scene()
+    scene = ComparingCluster()
     buckets = scene.wrong.machine.database.buckets
     scene.wrong.backend.damage(Bucket.SUMS, buckets[Bucket.INDEX][KEY][:REVISION_BYTES], b"bits")
     wrong = scene.restart(scene.wrong)
@@ -274,7 +274,7 @@ def test_a_damaged_checksum_is_repaired():
 @pytest.mark.release
 @pytest.mark.parametrize("is_known", [True, False], ids=["known", "found by the source"])
 def test_a_member_that_is_right_is_not_repaired_from_a_wrong_one(is_known):
-    scene = Scene()
+    scene = ComparingCluster()
     leader, wrong, down = scene.roles
     scene.stop(down)
     database = leader.machine.database
@@ -296,7 +296,7 @@ def test_a_member_that_is_right_is_not_repaired_from_a_wrong_one(is_known):
 
 
 def test_the_member_that_finds_a_cause_is_repaired_without_a_majority():
-    scene = Scene()
+    scene = ComparingCluster()
     leader, wrong, down = scene.roles
     scene.stop(down)
     database = scene.go_wrong(wrong, "hidden key", at=leader)
@@ -307,7 +307,7 @@ def test_the_member_that_finds_a_cause_is_repaired_without_a_majority():
 @pytest.mark.release
 @pytest.mark.parametrize("role", [0, 1], ids=["leader", "follower"])
 def test_both_sides_refuse_until_the_third_member_has_voted(role):
-    scene = Scene()
+    scene = ComparingCluster()
     wrong, right, down = scene.roles[role], scene.roles[1 - role], scene.roles[2]
     scene.propose(right, "lease_grant", pb.LeaseGrantRequest(ID=1, TTL=10))
     scene.stop(down)
@@ -328,7 +328,7 @@ def test_both_sides_refuse_until_the_third_member_has_voted(role):
 
 
 def test_a_damaged_checksum_does_not_stop_the_only_intact_member():
-    scene = Scene()
+    scene = ComparingCluster()
     leader, damaged, down = scene.roles
     scene.stop(down)
     record = damaged.machine.database.buckets[Bucket.INDEX][KEY][:REVISION_BYTES]
@@ -340,7 +340,7 @@ def test_a_damaged_checksum_does_not_stop_the_only_intact_member():
 
 
 def test_a_person_can_decide_without_a_majority():
-    scene = Scene(snapshot_count=5)
+    scene = ComparingCluster(snapshot_count=5)
     leader, wrong, down = scene.roles
     scene.stop(down)
     scene.go_wrong(wrong, "skipped key", at=leader)
@@ -354,7 +354,7 @@ def test_a_person_can_decide_without_a_majority():
 
 
 def test_a_member_without_a_database_says_that_its_sources_differ():
-    scene = Scene()
+    scene = ComparingCluster()
     scene.stop(scene.right)
     scene.go_wrong(scene.wrong, "skipped entry", at=scene.first_leader)
     scene.run_for(4)
@@ -365,7 +365,7 @@ def test_a_member_without_a_database_says_that_its_sources_differ():
 
 
 def test_a_database_is_not_installed_if_its_source_has_found_damage_meanwhile():
-    scene = Scene()
+    scene = ComparingCluster()
     leader, source, damaged = scene.roles
     database, arrived = damaged.machine.database, []
     with patch.object(damaged.peer_api, "received_snapshot", lambda *arguments: arrived.append(arguments)):
@@ -386,7 +386,7 @@ def test_a_database_is_not_installed_if_its_source_has_found_damage_meanwhile():
 
 @pytest.mark.parametrize("fault", ["hidden key", "skipped key"])
 def test_a_wrong_leader_compares_before_it_sends_a_snapshot(fault):
-    scene = Scene(snapshot_count=20, max_wals=1)
+    scene = ComparingCluster(snapshot_count=20, max_wals=1)
     leader, right, behind = scene.roles
     lag(scene, behind, 100)
     with patch.object(comparison.Comparison, "tick"):
@@ -407,7 +407,7 @@ def test_a_wrong_leader_compares_before_it_sends_a_snapshot(fault):
 
 
 def test_a_disputed_leader_gets_no_second_vote_from_a_snapshot():
-    scene = Scene(snapshot_count=20, max_wals=1)
+    scene = ComparingCluster(snapshot_count=20, max_wals=1)
     wrong, right, behind = scene.roles
     lag(scene, behind, 100)
     scene.go_wrong(wrong, "skipped key", at=right)
@@ -422,7 +422,7 @@ def test_a_disputed_leader_gets_no_second_vote_from_a_snapshot():
 
 
 def test_a_connected_member_that_cannot_catch_up_is_not_awaited_for_ever():
-    scene = Scene(snapshot_count=20, max_wals=1)
+    scene = ComparingCluster(snapshot_count=20, max_wals=1)
     wrong, right, behind = scene.roles
     lag(scene, behind, 100)
     scene.is_held = lambda message: message.to == behind.machine.id
@@ -436,7 +436,7 @@ def test_a_connected_member_that_cannot_catch_up_is_not_awaited_for_ever():
 
 @pytest.mark.parametrize("fault", ["skipped key", "skipped entry"])
 def test_hashes_keep_a_wrong_member_from_being_copied_beside_etcd(fault):
-    scene = Scene(snapshot_count=20, max_wals=1)
+    scene = ComparingCluster(snapshot_count=20, max_wals=1)
     leader, right, behind = scene.roles
     lag(scene, behind, 100)
     with (
@@ -455,7 +455,7 @@ def test_hashes_keep_a_wrong_member_from_being_copied_beside_etcd(fault):
 
 
 def test_a_member_of_etcd_decides_between_two_that_differ():
-    scene = Scene()
+    scene = ComparingCluster()
     with act_as_etcd(scene.right), without_own_comparisons(scene.right):
         scene.go_wrong(scene.wrong, "skipped key")
         scene.run_until(lambda: damage(scene.wrong).is_outvoted)
@@ -463,7 +463,7 @@ def test_a_member_of_etcd_decides_between_two_that_differ():
 
 
 def test_watchers_end_if_a_database_with_fewer_revisions_replaces_theirs():
-    scene = Scene()
+    scene = ComparingCluster()
     wrong, errors = scene.wrong, []
     wrong.machine.database.is_faulty = True
     wrong.backend.damage(Bucket.INDEX, KEY, None)
@@ -482,7 +482,7 @@ def test_watchers_end_if_a_database_with_fewer_revisions_replaces_theirs():
 
 
 def test_an_idle_cluster_asks_nothing():
-    scene = Scene()
+    scene = ComparingCluster()
     scene.run_for(comparison.RARE_INTERVAL_S)
     with patch.object(type(scene.wrong.peers.calls), "compare") as compare:
         scene.run_for(60)
@@ -494,7 +494,7 @@ def test_an_idle_cluster_asks_nothing():
 
 @pytest.mark.release
 def test_an_idle_cluster_does_not_keep_asking_a_member_without_checksums():
-    scene = Scene()
+    scene = ComparingCluster()
     is_possible = property(lambda scans: scans._member is not scene.wrong.member)
     with patch.object(SumScans, "is_possible", is_possible):
         scene.restart(scene.right)

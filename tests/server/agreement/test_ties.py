@@ -19,9 +19,9 @@ from etcdpy.server.report import metrics
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
-from tests.server.agreement.scene import (
+from tests.server.agreement.comparing_cluster import (
     KEY,
-    Scene,
+    ComparingCluster,
     act_as_etcd,
     damage,
     lose,
@@ -190,7 +190,7 @@ def test_a_confirmed_member_keeps_serving_when_the_keys_of_the_outvoted_one_begi
 
 
 def test_members_agree_after_a_lease_with_keys_has_ended():
-    scene = Scene()
+    scene = ComparingCluster()
     scene.propose(scene.right, *SHORT_LEASE)
     scene.propose(scene.right, "put", pb.PutRequest(key=b"lock", lease=1))
     scene.propose(scene.right, "lease_revoke", pb.LeaseRevokeRequest(ID=1))
@@ -215,7 +215,7 @@ def test_members_agree_if_they_store_equal_rights_in_different_permissions():
 
 @pytest.mark.parametrize("is_tied", [False, True])
 def test_records_that_a_compaction_of_etcd_has_left_behind_are_no_difference(is_tied):
-    scene = tied_scene(LONG_LEASE) if is_tied else Scene()
+    scene = tied_scene(LONG_LEASE) if is_tied else ComparingCluster()
     scene.write(KEY)
     scene.propose(scene.right, "delete_range", pb.DeleteRangeRequest(key=KEY))
     scene.write(b"later")

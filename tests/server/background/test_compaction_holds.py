@@ -25,7 +25,7 @@ class Response:
         return "address", "user", "method"
 
 
-class Scene:
+class HeldCompactions:
     def __init__(self, store):
         self.store, self.now = store, 0
         self.quota, self.backend = SimpleNamespace(limit_bytes=100), SimpleNamespace(live_bytes=0)
@@ -59,7 +59,7 @@ class Scene:
 @pytest.fixture
 def scene(tmp_path):
     backend = Backend.open(tmp_path / "db", sync=False)
-    yield Scene(Store(backend))
+    yield HeldCompactions(Store(backend))
     backend.abandon()
 
 

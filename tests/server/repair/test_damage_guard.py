@@ -37,7 +37,7 @@ LOST = (Code.DATA_LOSS, "etcdserver: the record at revision 3 is damaged (key 'b
 SERVING = health_pb2.HealthCheckResponse.SERVING
 
 
-class Scene(Client):
+class ClientWithKeys(Client):
     """A client of one member that has the keys a, b and c, at the revisions 2 to 4."""
 
     def __init__(self, channel, server):
@@ -100,7 +100,7 @@ async def damaged(directory, size=1):
         async with cluster(directory, size, auto_maintenance=False, scrub_period_s=0) as servers:
             server = next((one for one in servers if one is not leader_of(servers)), servers[0])
             async with aio.insecure_channel(address(server)) as channel:
-                scene = Scene(channel, server)
+                scene = ClientWithKeys(channel, server)
                 for key in (b"a", b"b", b"c"):
                     await scene.put(key)
                 await scene.damage(b"b")

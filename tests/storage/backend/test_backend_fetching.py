@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.land, pytest.mark.patches]
 RECORDS = partial(fetch_records, [b"record", b"missing", b""], 100)
 
 
-class Scene:
+class HangingBackend:
     """A backend, its event loop and a disk that hangs. The test decides when hung fetches are looked for."""
 
     def __init__(self, path):
@@ -59,7 +59,7 @@ class Scene:
 
 @pytest.fixture
 def scene(tmp_path):
-    scene = Scene(tmp_path / "db")
+    scene = HangingBackend(tmp_path / "db")
     yield scene
     scene.disk.release(100)
     scene.backend.close()

@@ -15,7 +15,7 @@ from tests.simulation.database import Database
 KEY, OTHER_KEY = divergence.KEYS[:2]
 
 
-class Scene(Cluster):
+class ComparingCluster(Cluster):
     """Three members that have compared their data. Only a disagreement starts their scrubbers."""
 
     def __init__(self, **settings):
@@ -125,7 +125,7 @@ LOST_CHANGES = [
 
 
 def scene_with_accounts(**settings):
-    scene = Scene(**settings)
+    scene = ComparingCluster(**settings)
     for change in ACCOUNTS:
         scene.propose(scene.right, *change)
     return scene
