@@ -169,7 +169,8 @@ def confirm_reads_by_their_context() -> Any:
 
     def pending(core: Any) -> dict[bytes, tuple[Message, int, dict[int, bool]]]:
         """Return request, index and acknowledgements by context."""
-        return vars(core).setdefault(f"reads_of_term_{core.term}", {})
+        by_term: dict[int, dict[bytes, Any]] = vars(core).setdefault("reads_by_term", {})
+        return by_term.setdefault(core.term, {})
 
     def confirm(core: Any, request: Message) -> None:
         if core.tracker.is_only_voter(core.id):
@@ -304,7 +305,7 @@ def apply_twice() -> Any:
         is_complete = original(self, entry)
         is_request = entry.type is EntryType.NORMAL and entry.data
         if is_complete and is_request and entry.index % 16 == 0 and not self._member.is_leader:
-            return self._apply_request(entry)
+            return bool(self._apply_request(entry))
         return is_complete
 
     return patch.object(CommittedEntries, "_apply", apply)
@@ -372,7 +373,7 @@ def skip_unreadable_entries() -> Any:
 
     def apply_request(self: Any, entry: Any) -> bool:
         kind, request, _ = decode_entry(entry.data) or ("", None, None)
-        is_nested = kind == "txn" and len(nested_txns(request)) > 1
+        is_nested = kind == "txn" and request is not None and len(nested_txns(request)) > 1
         return (is_nested and entry.data not in self._pending) or apply(self, entry)
 
     return patch.object(CommittedEntries, "_apply_request", apply_request)

@@ -10,6 +10,7 @@ from tests.simulation.simulator import Simulator
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.server.base.proposals import Result
     from etcdpy.server.repair.obstacles import Obstacle
     from tests.simulation.machine import Machine
 
@@ -40,7 +41,9 @@ class QuietCluster:
             handler(argument)
 
     def write(self, machine: Machine, key: bytes) -> None:
-        process, results = machine.process, []
+        process = machine.process
+        assert process is not None
+        results: list[Result] = []
         put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"value"))
         process.propose("txn", pb.TxnRequest(success=[put]), results.append)
         process.run_pending()
@@ -49,4 +52,4 @@ class QuietCluster:
 
 
 def obstacle(machine: Machine) -> Obstacle | None:
-    return machine.process and machine.process.runtime.background.repair.obstacle
+    return machine.process.runtime.background.repair.obstacle if machine.process else None
