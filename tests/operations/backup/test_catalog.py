@@ -150,6 +150,52 @@ def test_segments_that_overlap_behind_a_gap_are_read_once(history):
     assert read_moment(catalog) == (80, history.entries(81, 110))
 
 
+def test_a_hole_is_reported_by_the_name_of_its_first_entry():
+    history = History()
+    history.base(5)
+    history.log(6, 25)
+    history.log(36, 45)
+    catalog, name = history.catalog(), names.segment_name(history.id, 26)
+    with pytest.raises(MissingError, match=name):
+        catalog.log.segment_with(26)
+    with pytest.raises(NotRestorableError, match=name):
+        catalog.choose(revision=40)
+
+
+def test_a_link_to_a_segment_that_the_store_does_not_deliver_is_no_damage():
+    history = History()
+    history.base(5)
+    history.log(6, 35)
+    history.base(45, Gap(35, "compacted"))
+    history.log(46, 80, 5)
+    long_segment = history.segment(36, 80)
+    history.segment(81, 90)
+
+    def fail(operation, name):
+        if (operation, name) == ("read", long_segment.name):
+            raise StoreError("timed out")
+
+    history.store.before = fail
+    with pytest.raises(StoreError, match="timed out"):
+        list(history.catalog().log.entries(45, 90))
+
+
+def test_segments_before_the_oldest_base_need_no_link():
+    """A slow member may upload pruned entries again, in segments with other boundaries."""
+    history, slow = History(), History()
+    history.base(30)
+    history.log(6, 35)
+    slow.segment(11, 15)
+    replaced = slow.segment(16, 25)
+    history.store.contents[replaced.name] = slow.store.contents[replaced.name]
+    entries = [entry for _, batch in history.catalog().log.entries(5, 35) for entry in batch]
+    assert entries == history.entries(6, 35)
+
+
+def test_an_exact_time_has_no_warnings(history):
+    assert list(history.catalog().choose(time_ns=20 * SECOND).time_warnings()) == []
+
+
 @pytest.mark.parametrize("first", [41, 48, 55])
 def test_overlapping_segments_of_another_history_are_refused(first):
     history, other = History(), History(salt=b"other")

@@ -1,6 +1,8 @@
 """Three simulated members with a few keys, and ways to damage, halt and delay them."""
 
+import errno
 from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
@@ -16,6 +18,7 @@ if TYPE_CHECKING:
 
 
 KEYS = (b"a", b"b", b"c")
+NO_ROOM = OSError(errno.ENOSPC, "no room for the snapshot")
 
 
 class Cluster(ThreeMembers):
@@ -76,3 +79,15 @@ def lag(cluster: Cluster, process: Process, puts: int = 30) -> None:
     cluster.disconnect(process, *cluster.others(process))
     for number in range(puts):
         cluster.put(cluster.roles[0], b"%d" % number, bytes(200))
+
+
+def refuse_databases(process: Process, error: OSError, *, is_refusing: Any = lambda: True) -> Any:
+    """Make a member fail to store the databases that it receives."""
+    receive = process.peer_api.receive_snapshot
+
+    async def refusing(*arguments: Any) -> None:
+        if is_refusing():
+            raise error
+        await receive(*arguments)
+
+    return patch.object(process.peer_api, "receive_snapshot", side_effect=refusing)

@@ -14,7 +14,17 @@ from etcdpy.server.repair.file_decisions import FREE_BYTES_MIN
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.auth.errors import InvalidAuthToken
-from tests.server.repair.damaged_cluster import KEYS, Cluster, damage_record, halt, lag, obstacle, value
+from tests.server.repair.damaged_cluster import (
+    KEYS,
+    NO_ROOM,
+    Cluster,
+    damage_record,
+    halt,
+    lag,
+    obstacle,
+    refuse_databases,
+    value,
+)
 from tests.server.space_cluster import MB, set_free
 from tests.simulation.machine import SimDatabases
 from tests.simulation.operators import HASHED_PASSWORD, PASSWORD
@@ -200,21 +210,6 @@ def test_a_halted_member_fails_its_waiting_requests_at_once() -> None:
     halt(follower)
     cluster.run_for(0.2)
     assert [type(getattr(one, "error", one)) for one in results] == [Damaged, Damaged]
-
-
-def refuse_databases(process: Process, error: OSError, *, is_refusing: Any = lambda: True) -> Any:
-    """Make a member fail to store the databases that it receives."""
-    receive = process.peer_api.receive_snapshot
-
-    async def refusing(*arguments: Any) -> None:
-        if is_refusing():
-            raise error
-        await receive(*arguments)
-
-    return patch.object(process.peer_api, "receive_snapshot", side_effect=refusing)
-
-
-NO_ROOM = OSError(errno.ENOSPC, "no room for the snapshot")
 
 
 @pytest.mark.parametrize("has_quorum", [True, False])
