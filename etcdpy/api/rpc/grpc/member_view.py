@@ -48,7 +48,7 @@ class RoutedState(Protocol):
 
     @property
     def damage(self) -> Damage:
-        """The condition of the database. The member's `guard` refuses no request while that is healthy."""
+        """The health of the database. While it is healthy, the member's `guard` refuses no request."""
 
 
 class RoutedMember(Protocol):
@@ -76,11 +76,14 @@ class RoutedMember(Protocol):
 
     @property
     def is_healthy_voter(self) -> bool:
-        """True if this member is known to be a capable, undamaged voter. It saves four questions."""
+        """Whether this member is known to be capable, undamaged, and neither a learner nor removed.
+
+        The router reads this for each request, and checks the four conditions separately only if it is False.
+        """
 
     @property
     def guard(self) -> Guard:
-        """The checks for a damaged database."""
+        """The checks that refuse a request if the database is damaged."""
 
     @property
     def state(self) -> RoutedState:
