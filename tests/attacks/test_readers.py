@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.api.rpc.services.paged_reads import RESPONSE_BYTES_MAX
+from etcdpy.api.rpc.services.large_response import RESPONSE_BYTES_MAX
 from etcdpy.proto import rpc_pb2 as pb
 from tests.attacks.harness import run, wait_for_responses
 from tests.support.client import Client

@@ -21,7 +21,7 @@ The following codecs also use the primitives, but live in higher layers with the
     state.mvcc.record_import            builds index entries from the key-values of a snapshot
     server.apply.requests               the envelope of a log entry, with its user
     server.base.proposals               request IDs
-    api.rpc.services.paged_reads        a Txn response around ranges that are read in steps
+    api.rpc.services.large_response     a Txn response around ranges that are read in steps
     api.rpc.services.watch              the watch ID and the fragment flag
     api.peer.codec                      the frames of Raft streams
     operations.backup                   recognizes logins and request IDs in entries

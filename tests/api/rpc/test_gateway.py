@@ -59,7 +59,7 @@ async def test_large_range_is_read_and_encoded_in_steps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Other clients are served between the steps."""
-    monkeypatch.setattr("etcdpy.api.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 10)
+    monkeypatch.setattr("etcdpy.api.rpc.services.large_response.RESPONSE_KEYS_MAX", 10)
     monkeypatch.setattr("etcdpy.state.mvcc.range_reader.STEP_ROWS_MAX", 7)
     monkeypatch.setattr("etcdpy.api.rpc.http.gateway.SLICE_S", 0.0)
     member = port_member()

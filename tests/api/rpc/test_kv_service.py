@@ -369,7 +369,7 @@ async def test_cancelled_range_stream_does_not_delay_compaction() -> None:
 def small_responses(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
     """Treat responses with more than ten keys as large."""
     monkeypatch.setattr("etcdpy.api.rpc.services.list_buffer.BUFFERED_BYTES_MAX", request.param)
-    monkeypatch.setattr("etcdpy.api.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 10)
+    monkeypatch.setattr("etcdpy.api.rpc.services.large_response.RESPONSE_KEYS_MAX", 10)
     monkeypatch.setattr("etcdpy.state.mvcc.range_reader.STEP_ROWS_MAX", 7)
 
 

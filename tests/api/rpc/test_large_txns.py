@@ -8,7 +8,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from etcdpy.api.rpc.services.range_compare_txn import CountedReads
+from etcdpy.api.rpc.services.read_only_txn import CountedReads
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import MessageTxn, convert_compare
@@ -83,7 +83,7 @@ txns = st.builds(
 def small_responses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Read in steps of four rows, and collect no more than forty keys of a response."""
     monkeypatch.setattr("etcdpy.state.mvcc.range_reader.STEP_ROWS_MAX", 4)
-    monkeypatch.setattr("etcdpy.api.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 40)
+    monkeypatch.setattr("etcdpy.api.rpc.services.large_response.RESPONSE_KEYS_MAX", 40)
 
 
 @pytest.fixture

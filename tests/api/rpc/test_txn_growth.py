@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.api.rpc.port.http2_call import Http2Call
-from etcdpy.api.rpc.services.paged_reads import LargeResponse
+from etcdpy.api.rpc.services.large_response import LargeResponse
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import MessageTxn, convert_compare
 from etcdpy.server.apply.compares import RangeCompares
@@ -27,7 +27,7 @@ TXN = "/etcdserverpb.KV/Txn"
 SIZES = (100, 800)
 # Eight times the size may take this many times the work.
 GROWTH_MAX = 10
-COUNTED_MODULES = ("paged_reads.py", "range_reader.py", "compares.py", "txn.py")
+COUNTED_MODULES = ("large_response.py", "range_reader.py", "compares.py", "txn.py")
 
 
 class Calls:
@@ -99,7 +99,7 @@ async def test_ranges_take_linear_work(
 ) -> None:
     monkeypatch.setattr("etcdpy.server.apply.txn.RESPONSE_BYTES_MAX", 1)
     if is_chunked:
-        monkeypatch.setattr("etcdpy.api.rpc.services.paged_reads.TXN_RESPONSE_BYTES_MAX", 1)
+        monkeypatch.setattr("etcdpy.api.rpc.services.large_response.TXN_RESPONSE_BYTES_MAX", 1)
     work = []
     for size in SIZES:
         request = pb.TxnRequest(success=map(operation, range(size)))
@@ -116,7 +116,7 @@ async def test_a_step_reads_several_short_ranges_and_reserves_the_memory_of_all(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("etcdpy.server.apply.txn.RESPONSE_BYTES_MAX", 0)
-    monkeypatch.setattr("etcdpy.api.rpc.services.paged_reads.TXN_RESPONSE_BYTES_MAX", 1)
+    monkeypatch.setattr("etcdpy.api.rpc.services.large_response.TXN_RESPONSE_BYTES_MAX", 1)
     reserve = LargeResponse._reserve_readers
     reserved = []
 
@@ -137,7 +137,7 @@ async def test_a_step_reads_several_short_ranges_and_reserves_the_memory_of_all(
 @run_async
 async def test_short_ranges_of_a_long_response_share_their_writes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("etcdpy.server.apply.txn.RESPONSE_BYTES_MAX", 0)
-    monkeypatch.setattr("etcdpy.api.rpc.services.paged_reads.TXN_RESPONSE_BYTES_MAX", 1)
+    monkeypatch.setattr("etcdpy.api.rpc.services.large_response.TXN_RESPONSE_BYTES_MAX", 1)
     write = Http2Call.continue_long_reply
     writes = []
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from etcdpy.api.rpc.services.range_compare_txn import CountedReads
+from etcdpy.api.rpc.services.read_only_txn import CountedReads
 from etcdpy.proto.rpc_pb2 import TxnRequest
 from etcdpy.proto.wire.kv_requests import MessageTxn
 from etcdpy.server.apply.txn import RESPONSE_BYTES_MAX, read_txn

@@ -12,8 +12,8 @@
     long_range           a Range that needs several steps
     list_buffer          a large list between its read and its sending
     range_stream         one RangeStream RPC
-    range_compare_txn    a read-only Txn with range compares
-    paged_reads          reads and sends any large response in steps
+    read_only_txn    a read-only Txn with range compares
+    large_response          reads and sends any large response in steps
     read_sizes           estimates the size of a read that has to wait
     unfinished_reply     ends a partly sent response with a status
     long_calls           ends other streams and waiting locks when their login ends

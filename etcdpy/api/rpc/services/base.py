@@ -4,13 +4,15 @@ from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr
 
-from etcdpy.api.rpc.grpc.errors import Unprocessed
+from etcdpy.api.rpc.grpc.errors import FAULTS, Unprocessed, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import auth_info, may_delete
 from etcdpy.api.rpc.grpc.request_decoding import encode_canonical
 from etcdpy.proto.wire.responses import EncodedResponse, HeaderEncoder
 from etcdpy.state.auth import NO_USER
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from google.protobuf.message import Message
 
     from etcdpy.api.rpc.grpc.call import Call
@@ -102,3 +104,16 @@ class Service:
             call.fail_with(result.error)
             return
         call.reply(b"" if result.response is None else result.response.SerializeToString())
+
+
+def run_read(call: Call, read: Callable[[], None], error: Exception | None = None) -> None:
+    """Run `read`, and fail the RPC if it raises. If `error` is set, fail the RPC without reading."""
+    if call.closed:
+        return
+    if error is not None:
+        call.fail(to_rpc_error(error))
+        return
+    try:
+        read()
+    except FAULTS as fault:
+        call.fail_with(fault)

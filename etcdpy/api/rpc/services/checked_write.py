@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.permissions import may_write
-from etcdpy.api.rpc.services.range_call import run_read
+from etcdpy.api.rpc.services.base import run_read
 from etcdpy.api.rpc.services.request_fetch import fetch_first
 from etcdpy.server.apply.lookups import lookups_of
 

@@ -19,7 +19,7 @@ from etcdpy.api.rpc.grpc.request_decoding import decode_request, encode_canonica
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.api.rpc.services.checked_write import CheckedWrite
-from etcdpy.api.rpc.services.paged_reads import send_txn_response
+from etcdpy.api.rpc.services.large_response import send_txn_response
 from etcdpy.api.rpc.services.range_call import RangeCall
 from etcdpy.api.rpc.services.staged_reads import RangeStreamStart, ReadOnlyTxn
 from etcdpy.proto.rpc_pb2 import (

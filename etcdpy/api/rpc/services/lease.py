@@ -10,8 +10,7 @@ from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_lease_keys, check_renewal, check_user, may_delete, user_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
-from etcdpy.api.rpc.services.base import Service
-from etcdpy.api.rpc.services.range_call import run_read
+from etcdpy.api.rpc.services.base import Service, run_read
 from etcdpy.proto.rpc_pb2 import (
     LeaseGrantRequest,
     LeaseKeepAliveRequest,

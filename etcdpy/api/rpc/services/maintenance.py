@@ -9,8 +9,7 @@ from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_admin, check_user
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
-from etcdpy.api.rpc.services.base import Service
-from etcdpy.api.rpc.services.range_call import run_read
+from etcdpy.api.rpc.services.base import Service, run_read
 from etcdpy.proto.rpc_pb2 import (
     AlarmRequest,
     AlarmResponse,

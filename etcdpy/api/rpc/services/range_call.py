@@ -20,10 +20,11 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, SMALL_BYTES, TINY_BYTES, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
-from etcdpy.api.rpc.services.long_range import LongRange
+from etcdpy.api.rpc.services.base import run_read
 from etcdpy.api.rpc.services.read_sizes import estimate_range, may_continue, shorten_first_step, wait_to_read
 from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.api.rpc.services.request_fetch import fetch_first
+from etcdpy.api.rpc.services.shared_list import LongRange
 from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.proto.wire.responses import (
@@ -288,16 +289,3 @@ def _range_cache_key(request: RangeRequest) -> CacheKey | None:
     if request.revision > 0 or request.count_only or not is_key_order(request) or has_filters(request):
         return None
     return request.key, request.range_end, max(request.limit, 0), request.keys_only
-
-
-def run_read(call: Call, read: Callable[[], None], error: Exception | None = None) -> None:
-    """Run `read`, and fail the RPC if it raises. If `error` is set, fail the RPC without reading."""
-    if call.closed:
-        return
-    if error is not None:
-        call.fail(to_rpc_error(error))
-        return
-    try:
-        read()
-    except FAULTS as fault:
-        call.fail_with(fault)

@@ -3,7 +3,7 @@
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.services.paged_reads import LEAN_CHUNK_BYTES, LEAN_ROWS, PagedRead
+from etcdpy.api.rpc.services.large_response import LEAN_CHUNK_BYTES, LEAN_ROWS, PagedRead
 from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.parts import total_size

@@ -17,10 +17,11 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS
-from etcdpy.api.rpc.services.paged_reads import send_txn_response
-from etcdpy.api.rpc.services.range_call import is_small, run_read
-from etcdpy.api.rpc.services.range_compare_txn import CountedReads, RangeCompareTxn
+from etcdpy.api.rpc.services.base import run_read
+from etcdpy.api.rpc.services.large_response import send_txn_response
+from etcdpy.api.rpc.services.range_call import is_small
 from etcdpy.api.rpc.services.range_stream import RangeStream
+from etcdpy.api.rpc.services.read_only_txn import CountedReads, RangeCompareTxn
 from etcdpy.api.rpc.services.read_sizes import (
     estimate_range,
     estimate_response,

@@ -3,7 +3,7 @@
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.services.paged_reads import RANGE_ROWS, PagedRead, send_txn_response
+from etcdpy.api.rpc.services.large_response import RANGE_ROWS, PagedRead, send_txn_response
 from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import keys_read

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from etcdpy.api.rpc.services.paged_reads import RESPONSE_BYTES_MAX, LargeResponse
+from etcdpy.api.rpc.services.large_response import RESPONSE_BYTES_MAX, LargeResponse
 from etcdpy.proto.wire.responses import LIST_BYTES_MIN, EncodedList
 
 if TYPE_CHECKING:
