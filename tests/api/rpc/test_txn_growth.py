@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.api.rpc.port.http2_call import Http2Call
-from etcdpy.api.rpc.services.large_response import LargeResponse
+from etcdpy.api.rpc.services.long_read import LongRead
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import MessageTxn, convert_compare
 from etcdpy.server.apply.compares import RangeCompares
@@ -27,7 +27,7 @@ TXN = "/etcdserverpb.KV/Txn"
 SIZES = (100, 800)
 # Eight times the size may take this many times the work.
 GROWTH_MAX = 10
-COUNTED_MODULES = ("large_response.py", "range_reader.py", "compares.py", "txn.py")
+COUNTED_MODULES = ("large_response.py", "long_read.py", "range_reader.py", "compares.py", "txn.py")
 
 
 class Calls:
@@ -117,16 +117,16 @@ async def test_a_step_reads_several_short_ranges_and_reserves_the_memory_of_all(
 ) -> None:
     monkeypatch.setattr("etcdpy.server.apply.txn.RESPONSE_BYTES_MAX", 0)
     monkeypatch.setattr("etcdpy.api.rpc.services.large_response.TXN_RESPONSE_BYTES_MAX", 1)
-    reserve = LargeResponse._reserve_readers
+    reserve = LongRead._reserve_readers
     reserved = []
 
-    def after_step(response: LargeResponse) -> None:
+    def after_step(response: LongRead) -> None:
         reserve(response)
         if response._readers:
             held = sum(reader.sorted_bytes + 200 * reader.rows_in_memory for reader in response._readers)
             reserved.append((response._reader_bytes, held))
 
-    monkeypatch.setattr(LargeResponse, "_reserve_readers", after_step)
+    monkeypatch.setattr(LongRead, "_reserve_readers", after_step)
     operations = [get(n) if n % 2 else short_range(n, sort_order="DESCEND") for n in range(600)]
     async with serving_member(filled_member(600, rows_max=1024)) as client:
         await client.send(TXN, pb.TxnRequest(success=operations), pb.TxnResponse)

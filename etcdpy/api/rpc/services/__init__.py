@@ -5,15 +5,16 @@
     health               the standard gRPC health service
     usage, top, overload    etcdpy's extensions: database usage, traffic and throttled clients
     base                 response headers, proposals and their results
-    range_call           one Range RPC, with backpressure and the range cache
-    staged_reads         the waits before a RangeStream or a read-only Txn
+    range_call           one Range RPC, and all that it waits for
+    range_stream         one RangeStream RPC
+    read_only_txn        one Txn without writes
+    long_read            runs the generators of those three: waiting, cancelling and checking
+    readable             the check of a read's permission, and for known damage
     checked_write        the waits before a write, if no peer could repair this member
     request_fetch        the wait for an RPC's pages, if the file is larger than memory
-    long_range           a Range that needs several steps
+    shared_list          lets identical Ranges wait for one response
+    large_response       reads and sends a large Range or Txn response in steps
     list_buffer          a large list between its read and its sending
-    range_stream         one RangeStream RPC
-    read_only_txn    a read-only Txn with range compares
-    large_response          reads and sends any large response in steps
     read_sizes           estimates the size of a read that has to wait
     unfinished_reply     ends a partly sent response with a status
     long_calls           ends other streams and waiting locks when their login ends

@@ -3,11 +3,14 @@
 A write is validated here, and then proposed to Raft. A read is served from this member's store, and a
 linearizable read first waits until Raft confirms that the store is up to date.
 
-A request that may have to wait for more than that becomes an object, whose methods are its stages:
+These modules continue a request that may have to wait for more than that:
 
     range_call       a Range
-    staged_reads     a RangeStream or a read-only Txn
+    range_stream     a RangeStream
+    read_only_txn    a Txn without writes
     checked_write    a write on a member that has no peers, or has found damage
+
+The first three are generators that yield what they wait for, and `long_read` runs them.
 """
 
 from functools import partial
@@ -19,9 +22,11 @@ from etcdpy.api.rpc.grpc.request_decoding import decode_request, encode_canonica
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.api.rpc.services.checked_write import CheckedWrite
-from etcdpy.api.rpc.services.large_response import send_txn_response
+from etcdpy.api.rpc.services.large_response import send_large_txn
+from etcdpy.api.rpc.services.long_read import LongRead
 from etcdpy.api.rpc.services.range_call import RangeCall
-from etcdpy.api.rpc.services.staged_reads import RangeStreamStart, ReadOnlyTxn
+from etcdpy.api.rpc.services.range_stream import stream_range
+from etcdpy.api.rpc.services.read_only_txn import ReadOnlyTxn
 from etcdpy.proto.rpc_pb2 import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -36,7 +41,14 @@ from etcdpy.proto.wire.fast_requests import (
     fast_decode_txn,
     single_key,
 )
-from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, MessageTxn, convert_delete, convert_put
+from etcdpy.proto.wire.kv_requests import (
+    DecodedDelete,
+    DecodedPut,
+    DecodedRange,
+    MessageTxn,
+    convert_delete,
+    convert_put,
+)
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.request_checks import (
     check_delete,
@@ -140,7 +152,8 @@ class KV(Service):
             raise RpcError(Code.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
         if has_filters(request):
             raise RpcError(Code.UNIMPLEMENTED, "RangeStream does not support revision filters")
-        RangeStreamStart(self, self._member, call, request).start(is_serializable=request.serializable)
+        read = LongRead(self._member, call, DecodedRange(request.key, request.range_end, request))
+        read.start(stream_range(read, self, request))
 
     def txn(self, call: Call, data: bytes) -> None:
         """Run a transaction. Read-only transactions bypass the Raft log."""
@@ -160,7 +173,8 @@ class KV(Service):
         self._check_space(txn)
         check_txn(request, member.config.max_txn_ops)
         if is_txn_read_only(request):
-            ReadOnlyTxn(self, member, call, txn).start(is_serializable=is_txn_serializable(request))
+            read = LongRead(member, call, txn)
+            read.start(ReadOnlyTxn(read, self, txn).waits(is_txn_serializable(request)))
         else:
             self.check_room_to_delete(call, request)
             done = partial(self._send_txn_result, call)
@@ -184,12 +198,15 @@ class KV(Service):
     def _send_txn_result(self, call: Call, result: Result) -> None:
         """Send the result of a Txn, whose ranges may be too large to be read at once."""
         response = result.response
-        if isinstance(response, LargeTxnResponse):
+        if not isinstance(response, LargeTxnResponse):
+            self.send_result(call, result)
+        elif call.closed:
+            response.close()
+        else:
             branch = "success" if response.response.succeeded else "failure"
             applied = f"the txn was applied at revision {result.revision} ({branch} branch)"
-            send_txn_response(self._member, self.header(result.revision), call, response, applied=applied)
-        else:
-            self.send_result(call, result)
+            read = LongRead(self._member, call, None)
+            read.start(send_large_txn(read, self.header(result.revision), response, applied))
 
 
 def _may_meet_damage(state: State, request: ShortTxn) -> bool:

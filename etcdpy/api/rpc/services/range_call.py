@@ -1,30 +1,39 @@
-"""Takes a Range RPC through its stages, and sends the response.
+"""Serves a Range RPC. It may wait for these things, in this order:
 
-    stage           it waits for                          only if                      it ends in
-    confirmation    Raft's read index                     the read is linearizable     on_confirmed
-    turn            the scheduler                         it is more than a plain get  run
-    fetch           a thread to load its pages            the database is cold         _check_and_read
-    admission       memory or CPU time for its size       either is short              _check_and_read
-    sharing         the response to an identical request  one is being read            _follow
+    1. confirmation   Raft confirms that the store is current    if the read is linearizable
+    2. turn           the scheduler alternates between clients   if it is more than a plain get of one key
+    3. fetch          a thread loads its pages, then a turn      if the database is larger than memory
+    4. admission      memory or CPU time for its size            if either is short
+       or sharing     the response to an identical request       if one is being read
+    5. steps          a turn for each part of the range          if the first step has not read it all
+    6. memory         for the whole response                     if the transport cannot stream it
+    7. chunks         the client, memory and a turn for each     if it is too large to send in one piece
+
+Most reads are answered after 1 and 2, which are plain callbacks because a generator would slow them down. The
+others continue in the generator `RangeCall._waits`. The permission is checked after 2, 3 and 4. From 5 on,
+the read stays at one revision. Each step may also wait for its pages, and for another read's large sort.
 
 The size of a response is not known in advance, and most are small. So a read does not ask for admission
 first. If backpressure allows no large read, it reads a little, and responds if that is all. Otherwise it
-discards what it has read, and waits for admission with the size that it has found.
-
-A *grant* is the result of that wait: the size of the response that the read may send without asking again.
-Each stage passes it on as an argument, and keeps nothing that it has read.
+discards what it has read, and waits for admission with the size that it has found. A *grant* is the result of
+that wait: the size of the response that the read may send without asking again.
 """
 
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, SMALL_BYTES, TINY_BYTES, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
-from etcdpy.api.rpc.services.base import run_read
-from etcdpy.api.rpc.services.read_sizes import estimate_range, may_continue, shorten_first_step, wait_to_read
+from etcdpy.api.rpc.services.large_response import RESPONSE_BYTES_MAX, LargeResponse
+from etcdpy.api.rpc.services.long_read import Admission, LongRead, Wait, admission_to_read
+from etcdpy.api.rpc.services.read_sizes import (
+    estimate_range,
+    is_small,
+    may_continue,
+    may_send_at_once,
+    shorten_first_step,
+)
 from etcdpy.api.rpc.services.readable import readable_store
-from etcdpy.api.rpc.services.request_fetch import fetch_first
-from etcdpy.api.rpc.services.shared_list import LongRange
+from etcdpy.api.rpc.services.shared_list import SharedList
 from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.proto.wire.responses import (
@@ -35,7 +44,6 @@ from etcdpy.proto.wire.responses import (
     encode_single,
 )
 from etcdpy.server.apply.large_txn_response import OpenRange
-from etcdpy.server.apply.lookups import lookups_of
 from etcdpy.state.mvcc import MvccError
 from etcdpy.state.mvcc.ranking import has_filters, is_key_order
 from etcdpy.state.mvcc.values import STEP_BYTES
@@ -46,15 +54,17 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.api.rpc.services.base import Service
-    from etcdpy.proto.rpc_pb2 import (
-        RangeRequest,
-    )
+    from etcdpy.api.rpc.services.long_read import Waits
+    from etcdpy.proto.rpc_pb2 import RangeRequest
     from etcdpy.state.mvcc import Store
     from etcdpy.state.mvcc.range_cache import CacheKey
 
 _NO_GRANT: Final = 0
 # The grant of a read that was admitted by an estimate. It may read any amount, because it does so in steps.
 _STEPS_GRANT: Final = SMALL_BYTES
+
+# What remains after an attempt to respond: a wait before the next attempt, the rest of a range, or nothing.
+_Rest = Admission | SharedList | OpenRange | None
 
 
 class RangeCall(DecodedRange):
@@ -63,7 +73,17 @@ class RangeCall(DecodedRange):
     If `request` is None, the current value of `key` is read.
     """
 
-    __slots__ = ("_arrived", "_began", "_call", "_clock", "_member", "_request", "_service", "_size")
+    __slots__ = (
+        "_arrived",
+        "_began",
+        "_call",
+        "_clock",
+        "_grant",
+        "_member",
+        "_request",
+        "_service",
+        "_size",
+    )
 
     def __init__(
         self, service: Service, member: MemberView, call: Call, key: bytes, request: RangeRequest | None
@@ -73,149 +93,136 @@ class RangeCall(DecodedRange):
         self._call = call
         super().__init__(key, b"" if request is None else request.range_end, request)
         self._request = request
-        self._size = 0  # the last estimate of its size
+        self._size = 0  # the last estimate of the response's size
+        self._grant = _NO_GRANT
         self._clock: Callable[[], float] = member.clock
         self._arrived = self._clock()
-        self._began = self._arrived
-
-    # The stages, in their order.
+        self._began = self._arrived  # when the last attempt to respond began
 
     def on_confirmed(self, error: Exception | None) -> None:
-        """Continue after the read was confirmed as linearizable, or fail the call."""
+        """Wait for a turn once the read is confirmed as linearizable, or fail the call."""
         if error is not None:
             self._call.fail(to_rpc_error(error))
-            self._record_request_failure()
+            self._record_failure(None)
         elif self._request is None:
             self.run()
         else:
             self._member.work.run(self.run, self._call.client)
 
     def run(self) -> None:
-        """Read for the first time, or start the fetch that has to come before."""
-        try:
-            store = self._check()
-            if store is not None and not (store.backend.is_cold and self._starts_fetch(store)):
-                self._read(store, _NO_GRANT)
-        except FAULTS as fault:
-            self._fail(fault)
-
-    def _starts_fetch(self, store: Store) -> bool:
-        """Fetch the pages of the first step, unless the response is cached. Return whether that has begun."""
-        cache_key = None if self._request is None else _range_cache_key(self._request)
-        if cache_key is not None and store.range_cache.get(cache_key) is not None:
-            return False
-        return fetch_first(self._member, self._call, lookups_of(self), self._on_fetched)
-
-    def _on_fetched(self) -> None:
-        if self._request is None:
-            self._check_and_read(_NO_GRANT)
-        else:
-            self._member.work.run(partial(self._check_and_read, _NO_GRANT), self._call.client)
-
-    def _wait_to_read(self) -> None:
-        """Wait for admission by the estimated size."""
-        wait_to_read(self._call, self._size, partial(self._check_and_read, _STEPS_GRANT))
-
-    def _wait_to_send(self, size: int) -> None:
-        """Discard a complete response, and read again once `size` bytes fit the budget."""
-        self._size = size
+        """Respond if that needs no further wait. Otherwise continue as a long read."""
         call = self._call
-        if size <= SMALL_BYTES:  # this queue overtakes large reads, so it must not admit one
-            call.client.wait(call, Need.MESSAGE, size, partial(self._check_and_read, _NO_GRANT))
-        else:
-            call.client.wait(call, Need.READ, size, partial(self._check_and_read, size))
-
-    def _check_and_read(self, grant: int) -> None:
-        try:
-            store = self._check()
-            if store is not None:
-                self._read(store, grant)
-        except FAULTS as fault:
-            self._fail(fault)
-
-    def _follow(self, request: RangeRequest, revision: int, grant: int, encoded: EncodedList | None) -> None:
-        """Continue in a later step, because an identical request has been read or has given up."""
-        client = self._call.client
-
-        def on_turn() -> None:
-            client.running_reads -= 1
-            client.shared.wake()
-            run_read(self._call, partial(self._respond_as_follower, request, revision, grant, encoded))
-
-        client.add_step(self._member.work, on_turn, self._size if encoded is None else encoded.size)
-
-    def _respond_as_follower(
-        self, request: RangeRequest, revision: int, grant: int, encoded: EncodedList | None
-    ) -> None:
-        """Respond with the result of an identical request, or read the range if `encoded` is None."""
-        # Other responses may have taken the memory during the wait.
-        has_room = self._call.client.has_room(Need.MESSAGE, READ_BYTES)
-        renewed = max(grant, _STEPS_GRANT) if has_room else _NO_GRANT
-        store = readable_store(self._member, self._call, self)
-        if encoded is None:
-            self._start_range(store, request, None, renewed)
-        else:
-            self._send_shared(revision, encoded, renewed)
-
-    # Reading.
-
-    def _check(self) -> Store | None:
-        """Return the store, or None if the call has ended. Raises if the keys may not be read."""
         self._began = self._clock()
-        if self._call.closed:
-            self._record_request_failure()
-            return None
-        return readable_store(self._member, self._call, self)
-
-    def _read(self, store: Store, grant: int) -> None:
-        """Respond, or begin a wait."""
-        if self._request is not None:
-            self._read_range(store, self._request, grant)
+        if call.closed:
+            self._record_failure(None)
             return
+        try:
+            store = readable_store(self._member, call, self)
+            needs_fetch = store.backend.is_cold and not self._is_cached(store)
+            rest = None if needs_fetch else self._attempt(store)
+        except FAULTS as fault:
+            call.fail_with(fault)
+            self._record_failure(fault)
+            return
+        if needs_fetch or rest is not None:
+            read = LongRead(self._member, call, self)
+            read.on_failure = self._record_failure
+            read.start(self._waits(read, needs_fetch, rest))
+
+    def _waits(self, read: LongRead, needs_fetch: bool, rest: _Rest) -> Waits[None]:
+        """Take the read through waits 3 to 7."""
+        if needs_fetch:
+            yield Wait.FETCH
+            self._began = self._clock()
+            rest = self._attempt(read.store)
+        may_share = True  # false after a wait for an identical request that had nothing to share
+        while isinstance(rest, (Admission, SharedList)):
+            read.size = self._size
+            revision = read.store.revision
+            yield rest
+            may_share = isinstance(rest, Admission)
+            if isinstance(rest, Admission):
+                self._began = self._clock()
+                rest = self._attempt(read.store)
+            else:
+                rest = self._follow(read.store, revision, rest.response)
+        if rest is None:
+            return
+
+        read.size = self._size
+        read.on_failure = self._record_unfinished
+        shared = SharedList(read.store.range_cache, _range_cache_key(self.message) if may_share else None)
+        response = LargeResponse(read, self._service.header(rest.revision), RESPONSE_BYTES_MAX)
+        try:
+            shared.offer()
+            measured = response.open([rest])[0]
+            while not response.is_measured:
+                if not response.is_collecting:
+                    shared.end(None)  # only a response in one piece can be shared
+                yield Wait.STEP
+                response.measure_some()
+            read.on_failure = None
+            self._record_read(True)
+            shared.end(response.assemble([measured, measured.tail]))
+            yield from response.send()  # waits 6 and 7
+        finally:
+            shared.end(None)
+            response.close()
+
+    # Attempts to respond. One that has to wait keeps nothing that it has read.
+
+    def _attempt(self, store: Store) -> _Rest:
+        if self._request is not None:
+            return self._attempt_range(store, self._request)
         call = self._call
         header = self._service.header(store.revision)
         kv = store.get(self.key)
         if kv is None:
             call.reply(header)
-        elif len(kv) > TINY_BYTES and not self._may_send(len(kv), kv, grant):
-            self._wait_to_send(len(kv))
-            return
+        elif len(kv) > TINY_BYTES and not self._may_send(len(kv), kv):
+            return self._admission_to_send(len(kv))
         elif len(kv) < LIST_BYTES_MIN:
             call.reply(encode_single(header, kv))
         else:
             encoded = encode_list([kv], 1, False)  # no copy: concurrent readers share the value
             call.reply_parts(header, encoded.parts, encoded.size)
         self._member.metrics.range_ended(self._arrived, self._began, self._clock(), success=True)
+        return None
 
-    def _read_range(self, store: Store, request: RangeRequest, grant: int) -> None:
+    def _attempt_range(self, store: Store, request: RangeRequest) -> _Rest:
         cache_key = _range_cache_key(request)
         cached = None if cache_key is None else store.range_cache.get(cache_key)
         if cached is None:
-            self._start_range(store, request, cache_key, grant)
-        elif isinstance(cached, EncodedList):
-            self._send_shared(store.revision, cached, grant)
-        elif grant > 0 or self._call.client.admits(Need.READ, READ_BYTES):
-            assert isinstance(cached, LongRange), f"a {type(cached).__name__} in the range cache"
-            self._call.client.running_reads += 1
-            cached.followers.append(partial(self._follow, request, store.revision, grant))
-        else:
-            self._size = estimate_range(store, request)
-            self._wait_to_read()
+            return self._read_first_step(store, request, cache_key)
+        if isinstance(cached, EncodedList):
+            return self._send_shared(store.revision, cached)
+        assert isinstance(cached, SharedList), f"a {type(cached).__name__} in the range cache"
+        if self._grant > 0 or self._call.client.admits(Need.READ, READ_BYTES):
+            return cached
+        self._size = estimate_range(store, request)
+        return self._admission_to_read()
 
-    def _send_shared(self, revision: int, encoded: EncodedList, grant: int) -> None:
-        if self._may_send(encoded.size, encoded.parts, grant):
-            self._record_read(True)
-            self._call.reply_parts(self._service.header(revision), encoded.parts, encoded.size)
-        else:
-            self._wait_to_send(encoded.size)
+    def _follow(self, store: Store, revision: int, shared: EncodedList | None) -> _Rest:
+        """Respond with the result of an identical request, or read the range if that request has none."""
+        # Other responses may have taken the memory during the wait.
+        has_room = self._call.client.has_room(Need.MESSAGE, READ_BYTES)
+        self._grant = max(self._grant, _STEPS_GRANT) if has_room else _NO_GRANT
+        if shared is None:
+            return self._read_first_step(store, self.message, None)
+        return self._send_shared(revision, shared)
 
-    def _start_range(
-        self, store: Store, request: RangeRequest, cache_key: CacheKey | None, grant: int
-    ) -> None:
+    def _send_shared(self, revision: int, encoded: EncodedList) -> _Rest:
+        if not self._may_send(encoded.size, encoded.parts):
+            return self._admission_to_send(encoded.size)
+        self._record_read(True)
+        self._call.reply_parts(self._service.header(revision), encoded.parts, encoded.size)
+        return None
+
+    def _read_first_step(self, store: Store, request: RangeRequest, cache_key: CacheKey | None) -> _Rest:
         """Run the first step of a range read, and respond if that completes it."""
         call = self._call
         client = call.client
-        is_admitted = grant > 0 or client.admits(Need.READ, READ_BYTES)
+        is_admitted = self._grant > 0 or client.admits(Need.READ, READ_BYTES)
         reader = store.open_range(request)
         reader.may_put_off = is_admitted
         rows_max = reader.rows_max
@@ -226,62 +233,76 @@ class RangeCall(DecodedRange):
         except FAULTS:
             reader.close()
             raise
-        header = self._service.header(store.revision)
         if not is_admitted and not reader.at_end:
             self._size = reader.estimate_size(kvs)
             is_admitted = not reader.has_met_damage and may_continue(call, self._size)
         if is_admitted and not reader.at_end:
             reader.rows_max = rows_max
-            opened = OpenRange(store.revision, reader, kvs)
-            LongRange(self._member, call, header, opened, cache_key, self._record_read, self._size)
-            return
+            return OpenRange(store.revision, reader, kvs)
         reader.close()
         if not reader.at_end:
-            self._wait_to_read()
-            return
+            return self._admission_to_read()
         size = total_size(kvs)
-        if not (is_admitted or is_small(call, size) or may_continue(call, size)):
-            self._wait_to_send(size)
-            return
+        if not (is_admitted or may_send_at_once(call, size)):
+            return self._admission_to_send(size)
         self._record_read(True)
+        header = self._service.header(store.revision)
         if size < LIST_BYTES_MIN:
             call.reply(encode_range(header, kvs, reader.count, reader.has_more))
-            return
+            return None
         encoded = encode_list(kvs, reader.count, reader.has_more)
         if cache_key is not None:
             store.range_cache.add(cache_key, encoded, encoded.size)
         call.reply_parts(header, encoded.parts, encoded.size)
+        return None
 
-    def _may_send(self, size: int, part: object, grant: int) -> bool:
+    def _is_cached(self, store: Store) -> bool:
+        cache_key = None if self._request is None else _range_cache_key(self._request)
+        return cache_key is not None and store.range_cache.get(cache_key) is not None
+
+    # Backpressure.
+
+    def _may_send(self, size: int, part: object) -> bool:
         """Return whether backpressure allows sending a response that is already in memory."""
         call = self._call
-        if size <= grant:
+        if size <= self._grant:
             return True
         if size <= SMALL_BYTES:
             return is_small(call, size)
         memory = call.memory_of(size, part)
-        if grant > 0:
+        if self._grant > 0:
             return memory <= 2 * READ_BYTES or call.client.has_room(Need.MESSAGE, memory, True)
         return call.client.admits(Need.READ, memory)
 
-    def _fail(self, fault: Exception) -> None:
-        self._call.fail_with(fault)
-        if isinstance(fault, MvccError):
-            self._record_read(False)
-        else:
-            self._record_request_failure()
+    def _admission_to_read(self) -> Admission:
+        """Return the wait of a read whose size has been estimated."""
+        self._grant = _STEPS_GRANT
+        return admission_to_read(self._size)
+
+    def _admission_to_send(self, size: int) -> Admission:
+        """Return the wait of a complete response, which is discarded and read again afterwards."""
+        self._size = size
+        if size <= SMALL_BYTES:
+            # This queue overtakes large reads. The response may have grown after the wait, so grant nothing.
+            self._grant = _NO_GRANT
+            return Admission(Need.MESSAGE, size, size)
+        self._grant = size
+        return Admission(Need.READ, size, size)
+
+    # Metrics.
 
     def _record_read(self, success: bool) -> None:
         self._member.metrics.range_ended(self._arrived, self._began, self._clock(), success=success)
 
-    def _record_request_failure(self) -> None:
-        """Record a request that failed before anything was read."""
-        self._member.metrics.requests.observe("range", self._clock() - self._arrived, success=False)
+    def _record_unfinished(self, error: Exception | None) -> None:
+        self._record_read(False)
 
-
-def is_small(call: Call, size: int) -> bool:
-    """Return whether a response is small enough to overtake waiting large reads."""
-    return size <= TINY_BYTES or (size <= SMALL_BYTES and call.client.admits(Need.MESSAGE, size))
+    def _record_failure(self, error: Exception | None) -> None:
+        """Record a failure before the steps. As in etcd, only the store's errors count as failed reads."""
+        if isinstance(error, MvccError):
+            self._record_read(False)
+        else:
+            self._member.metrics.requests.observe("range", self._clock() - self._arrived, success=False)
 
 
 def _range_cache_key(request: RangeRequest) -> CacheKey | None:

@@ -1,10 +1,10 @@
 """Runs a RangeStream RPC: sends one message per chunk of keys, as fast as the client receives them."""
 
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.services.large_response import LEAN_CHUNK_BYTES, LEAN_ROWS, PagedRead
-from etcdpy.api.rpc.services.readable import readable_store
+from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
+from etcdpy.api.rpc.services.long_read import LEAN_CHUNK_BYTES, LEAN_ROWS, Wait, admission_to_read
+from etcdpy.api.rpc.services.read_sizes import estimate_range
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.proto.wire.responses import encode_stream_chunk, range_tail
@@ -12,12 +12,9 @@ from etcdpy.state.mvcc import MvccError
 from etcdpy.state.mvcc.values import STEP_BYTES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.proto.wire.kv_requests import DecodedRange
-    from etcdpy.state.mvcc import Store
+    from etcdpy.api.rpc.services.base import Service
+    from etcdpy.api.rpc.services.long_read import LongRead, Waits
+    from etcdpy.state.mvcc import RangeReader
 
 # The first chunk is small, so that the client gets a response quickly. Later chunks grow towards
 # --max-request-bytes.
@@ -25,61 +22,65 @@ FIRST_CHUNK_KEYS: Final = 10
 CHUNK_KEYS_MAX: Final = 1024
 
 
-class RangeStream(PagedRead):
-    """One RangeStream RPC. As in etcd, only the last message has the header, `count` and `more`.
+def stream_range(read: LongRead, service: Service, request: RangeRequest) -> Waits[None]:
+    """Serve one RangeStream RPC. As in etcd, only the last message has the header, `count` and `more`.
 
     A sort target without an order applies to the whole range. etcd sorts each message separately, and so
     repeats some keys and skips others.
     """
+    if not request.serializable:
+        yield Wait.CONFIRMATION
+    yield Wait.TURN
+    if read.store.backend.is_cold:
+        yield Wait.FETCH
+    if not read.client.admits(Need.READ, READ_BYTES):
+        yield admission_to_read(estimate_range(read.store, request))
+    chunks = _Chunks(read, request, service.header(read.store.revision), read.store.open_range(request))
+    read.hold([chunks.reader])
+    read.checks_each_step = True  # as in etcd, each chunk needs the permission
+    yield Wait.STEP
+    while chunks.send_next():
+        yield Wait.CHUNK
+    read.call.finish()
 
-    def __init__(
-        self,
-        member: MemberView,
-        store: Store,
-        header: Callable[[int], bytes],
-        call: Call,
-        read: DecodedRange,
-        size: int,
-    ) -> None:
-        request: RangeRequest = read.message
-        self._range = read
+
+class _Chunks:
+    """Divides a range into the messages of a stream."""
+
+    def __init__(self, read: LongRead, request: RangeRequest, head: bytes, reader: RangeReader) -> None:
+        self.reader = reader
+        self._read = read
         self._request = request
-        self._head = header(store.revision)
+        self._head = head
         self._chunk_keys = FIRST_CHUNK_KEYS
-        self._chunk_bytes = member.config.max_request_bytes
-        self._clock = member.clock
-        self._read_times = member.metrics.reads
+        self._chunk_bytes = read.member.config.max_request_bytes
+        self._clock = read.member.clock
+        self._read_times = read.member.metrics.reads
         self._read_s = 0.0  # time spent so far on reading the next chunk
-        self._reader = store.open_range(request)
-        super().__init__(member, call, [self._reader], size=size)
-        call.on_writable = partial(self._schedule_chunk, self._send)
-        self._schedule(self._send)
 
-    def _send(self) -> None:
-        readable_store(self._member, self._call, self._range)  # as in etcd, each chunk needs the permission
-        kvs = self._read()
-        reader = self._reader
+    def send_next(self) -> bool:
+        """Read for one step, and send a message if that completes one. Return whether more steps follow."""
+        kvs = self._read_some()
+        reader = self.reader
         if reader.at_end:
             tail = range_tail(reader.count, reader.has_more)
-            self._call.send_parts(encode_stream_chunk(self._head, kvs, tail))
-            self._finish()
-            return
-        if kvs:
-            self._call.send_parts(encode_stream_chunk(b"", kvs, b""))
-        self._schedule_chunk(self._send)
+            self._read.call.send_parts(encode_stream_chunk(self._head, kvs, tail))
+        elif kvs:
+            self._read.call.send_parts(encode_stream_chunk(b"", kvs, b""))
+        return not reader.at_end
 
-    def _read(self) -> list[bytes]:
+    def _read_some(self) -> list[bytes]:
         """Return the next chunk of key-values, or an empty list if reading it takes more steps.
 
         As in etcd, the metrics count each chunk as one range.
         """
         clock = self._clock
         reads = self._read_times
-        reader = self._reader
+        reader = self.reader
         chunk_bytes = self._chunk_bytes
         started = clock()
         try:
-            if self._client.may_buffer:
+            if self._read.client.may_buffer:
                 # The byte limit leaves space for the first chunk's ten keys, however large they are.
                 kvs = reader.read(self._chunk_keys, max(FIRST_CHUNK_KEYS * chunk_bytes, STEP_BYTES))
             else:
@@ -90,7 +91,7 @@ class RangeStream(PagedRead):
             raise
         self._read_s += clock() - started
         size = total_size(kvs)
-        self._count_work(size, reader.rows)
+        self._read.count_work(size, reader.rows)
         if kvs or reader.at_end:
             reads.observe(self._read_s)
             self._read_s = 0.0

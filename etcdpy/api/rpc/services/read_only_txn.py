@@ -1,27 +1,168 @@
-"""Evaluates a read-only Txn with range compares in several steps, all at the Txn's starting revision."""
+"""Runs a Txn without writes, which bypasses the Raft log. `ReadOnlyTxn.waits` has its steps in order."""
 
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.services.large_response import RANGE_ROWS, PagedRead, send_txn_response
+from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
+from etcdpy.api.rpc.grpc.errors import FAULTS
+from etcdpy.api.rpc.services.large_response import send_large_txn
+from etcdpy.api.rpc.services.long_read import RANGE_ROWS, Wait, admission_to_read
+from etcdpy.api.rpc.services.read_sizes import estimate_response, estimate_txn, may_send_at_once
 from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import keys_read
 from etcdpy.server.apply.compares import RangeCompares, key_compare_holds
-from etcdpy.server.apply.txn import read_branches
-from etcdpy.state.mvcc import Compacted
+from etcdpy.server.apply.large_txn_response import LargeTxnResponse
+from etcdpy.server.apply.txn import read_branches, read_txn
+from etcdpy.state.mvcc import Compacted, MvccError
 from etcdpy.storage.backend.budget import StepBudget
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Iterator
 
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.proto.wire.kv_requests import DecodedTxn, KeyRead
+    from etcdpy.api.rpc.services.base import Service
+    from etcdpy.api.rpc.services.long_read import LongRead, Waits
+    from etcdpy.proto.rpc_pb2 import TxnResponse
+    from etcdpy.proto.wire.kv_requests import DecodedTxn
     from etcdpy.state.mvcc import KeyMeta, RangeReader, Store
 
 # A step evaluates one page of a long range, or about a dozen short ranges.
 STEP_ROWS: Final = 256
+
+
+class ReadOnlyTxn:
+    """One read-only Txn RPC. It records its duration, which leaves out the waits before its read."""
+
+    def __init__(self, read: LongRead, service: Service, txn: DecodedTxn) -> None:
+        self._read = read
+        self._service = service
+        self._txn = txn
+        self._revision = 0  # of the response
+        self._has_taken_steps = False
+
+    def waits(self, is_serializable: bool) -> Waits[None]:
+        """Run the Txn, and send its response."""
+        read = self._read
+        if not is_serializable:
+            yield Wait.CONFIRMATION
+        read.on_failure = self._record_failure
+        yield Wait.TURN
+        if read.store.backend.is_cold:
+            yield Wait.FETCH
+        is_admitted = read.client.admits(Need.READ, READ_BYTES)
+        response: TxnResponse | LargeTxnResponse | None
+        if any(compare.range_end for compare in self._txn.compares()):
+            if not is_admitted:
+                yield admission_to_read(estimate_txn(read.store, self._txn))
+            response = yield from self._run_in_steps()
+        else:
+            response = self._run_at_once(is_admitted)
+            if response is None:
+                yield admission_to_read(read.size)
+                response = self._run_at_once(True)
+        assert response is not None, "an admitted read that queues again could starve"
+        self._record(True)
+        head = self._service.header(self._revision)
+        if isinstance(response, LargeTxnResponse):
+            yield from send_large_txn(read, head, response)
+        else:
+            read.call.reply(head + response.SerializeToString())
+
+    def _run_at_once(self, is_admitted: bool) -> TxnResponse | LargeTxnResponse | None:
+        """Run a Txn whose outermost compares have only single keys.
+
+        Its size is unknown before it has run, and most are small. So it runs even without admission. If the
+        response is too large for that, discard it, set the read's `size`, and return None.
+        """
+        read = self._read
+        store = read.store
+        reads = CountedReads(store)
+        try:
+            response = read_txn(reads, self._txn)
+        except FAULTS:
+            store.metrics.ranges += reads.count
+            raise
+        if is_admitted or (
+            not isinstance(response, LargeTxnResponse) and may_send_at_once(read.call, response.ByteSize())
+        ):
+            store.metrics.ranges += reads.count
+            store.metrics.count_txn(reads.count)
+            self._revision = store.revision
+            return response
+        read.size = estimate_response(response)
+        if isinstance(response, LargeTxnResponse):
+            response.close()
+        return None
+
+    def _run_in_steps(self) -> Waits[TxnResponse | LargeTxnResponse]:
+        """Run a Txn that compares ranges of keys, all at one revision."""
+        read = self._read
+        store = read.store
+        txn = self._txn
+        read.hold(())
+        while True:
+            reads = CountedReads(StoreAt(store))
+            try:
+                succeeded = yield from self._compare(reads)
+                response = read_branches(reads, txn, [succeeded])
+            except Compacted:
+                if reads.revision >= store.compact_revision:
+                    raise
+            else:
+                store.metrics.ranges += reads.count
+                store.metrics.count_txn(len(txn.compares()) + len(txn.branch(succeeded)))
+                self._revision = reads.revision
+                return response
+            # The revision was compacted between two steps. Starting again shows newer values, for which the
+            # caller may have lost the permission.
+            readable_store(read.member, read.call, txn)
+
+    def _compare(self, reads: CountedReads) -> Waits[bool]:
+        """Return whether the outermost compares hold."""
+        read = self._read
+        compares = self._txn.compares()
+        for compare in compares:
+            if not (compare.range_end or key_compare_holds(reads, compare)):
+                return False
+        self._has_taken_steps = True
+        ranges = RangeCompares(compares)
+        steps = ranges.steps(reads)
+        is_decided = False
+        try:
+            while not is_decided:
+                yield Wait.STEP
+                # The driver looks for damage only in the readers that it holds, and has none of these.
+                if not read.member.state.damage.is_healthy:
+                    read.member.guard.check_keys(keys_read(self._txn, reads.revision))
+                read.count_work(0, read.store.rows_max)
+                is_decided = _compare_some(ranges, steps, min(read.store.rows_max, STEP_ROWS))
+        finally:
+            steps.close()
+        return not ranges.has_failed
+
+    def _record_failure(self, error: Exception | None) -> None:
+        if self._has_taken_steps:
+            self._record(False)
+        elif error is not None:
+            # etcd's metrics count "permission denied" as a success, and only the store's errors as failures.
+            self._record(not isinstance(error, MvccError))
+
+    def _record(self, success: bool) -> None:
+        read = self._read
+        read.on_failure = None
+        took_s = read.member.clock() - read.checked_at
+        read.member.metrics.requests.observe("readonly_txn", took_s, success=success)
+
+
+def _compare_some(ranges: RangeCompares, steps: Iterator[int], rows_max: int) -> bool:
+    """Evaluate compares for one step. Return whether the outcome is decided."""
+    budget = StepBudget(rows_max)
+    for rows in steps:
+        if ranges.has_failed:
+            return True
+        if budget.spend(rows + RANGE_ROWS):
+            return False
+    return True
 
 
 class CountedReads:
@@ -81,72 +222,3 @@ class StoreAt:
         store = self._store
         is_current = store.revision == self.revision
         return store.read_short_range(start, end) if is_current else None
-
-
-class RangeCompareTxn(PagedRead):
-    """One read-only Txn RPC whose compares cover key ranges and are evaluated in steps."""
-
-    def __init__(
-        self,
-        member: MemberView,
-        store: Store,
-        header: Callable[[int], bytes],
-        call: Call,
-        request: DecodedTxn,
-        on_read: Callable[[bool], None],
-        size: int,
-    ) -> None:
-        super().__init__(member, call, (), on_read, size=size)
-        self._header = header
-        self._request = request
-        self._begin(store)
-
-    def _begin(self, store: Store) -> None:
-        compares = self._request.compares()
-        self._reader = CountedReads(StoreAt(store))
-        self._compares = RangeCompares(compares)
-        self._steps = self._compares.steps(self._reader)
-        if all(key_compare_holds(self._reader, compare) for compare in compares if not compare.range_end):
-            self._schedule(self._compare_next)
-        else:
-            self._respond(succeeded=False)
-
-    def _reads(self) -> list[KeyRead]:
-        return keys_read(self._request, self._reader.revision)
-
-    def _close(self) -> None:
-        super()._close()
-        self._steps.close()
-
-    def _compare_next(self) -> None:
-        self._count_work(0, self._store.rows_max)
-        try:
-            if self._compare_some():
-                self._respond(succeeded=not self._compares.has_failed)
-            else:
-                self._schedule(self._compare_next)
-        except Compacted:
-            if self._reader.revision >= self._store.compact_revision:
-                raise
-            # It was compacted between two steps, so start again at the current revision.
-            self._begin(readable_store(self._member, self._call, self._request))
-
-    def _compare_some(self) -> bool:
-        """Evaluate compares for one step. Return whether the outcome is decided."""
-        budget = StepBudget(min(self._store.rows_max, STEP_ROWS))
-        for rows in self._steps:
-            if self._compares.has_failed:
-                return True
-            if budget.spend(rows + RANGE_ROWS):
-                return False
-        return True
-
-    def _respond(self, *, succeeded: bool) -> None:
-        self._steps.close()
-        request = self._request
-        response = read_branches(self._reader, request, [succeeded])
-        self._report_read(success=True)
-        self._store.metrics.ranges += self._reader.count
-        self._store.metrics.count_txn(len(request.compares()) + len(request.branch(succeeded)))
-        head = self._header(self._reader.revision)
-        send_txn_response(self._member, head, self._call, response, size=self._size)

@@ -3,7 +3,7 @@
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, SMALL_BYTES, Need
+from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, TINY_BYTES, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS
 from etcdpy.proto.rpc_pb2 import Compare, RangeRequest
 from etcdpy.proto.wire.kv_requests import DecodedRange, nested_txns
@@ -11,14 +11,13 @@ from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.state.mvcc.ranking import has_filters, is_key_order
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.proto.rpc_pb2 import TxnResponse
     from etcdpy.proto.wire.kv_requests import DecodedTxn
     from etcdpy.state.mvcc import RangeReader, Store
 
-# A row that is sorted takes ten times as long as another one, and a thousand reads may arrive at once.
+# The rows that a sorted or filtered read visits before its admission. Such a row takes ten times as long as
+# another one, and a thousand reads may arrive at once.
 SORTED_ROWS_MAX: Final = 128
 # The size of a Txn is extrapolated from this many of its ranges, so that an estimate fits into one step.
 RANGES_MAX: Final = 8
@@ -27,15 +26,21 @@ RANGES_MAX: Final = 8
 def may_continue(call: Call, size: int) -> bool:
     """Return whether a read that was not admitted with an unknown size is admitted with about `size` bytes.
 
-    Waiting discards the first step. For a page that is much of its work, so pages that waited for CPU time
-    would need more of it, and make yet more pages wait.
+    A read that waits discards its first step, which is most of the work for one page of a list. If such reads
+    waited whenever CPU time is short, they would use more of it, and make yet more reads wait.
     """
-    return call.client.admits(Need.READ, max(size, SMALL_BYTES + 1))  # as in `Client.wait_to_read`
+    # A smaller size would be admitted like a small response, but a running read also holds its rows.
+    return call.client.admits(Need.READ, max(size, SMALL_BYTES + 1))
 
 
-def wait_to_read(call: Call, size: int, resume: Callable[[], None]) -> None:
-    """Queue a read of about `size` bytes that is read in steps, and so needs little memory to begin."""
-    call.client.wait_to_read(call, size, min(size, READ_BYTES), resume)
+def is_small(call: Call, size: int) -> bool:
+    """Return whether a response is small enough to overtake waiting large reads."""
+    return size <= TINY_BYTES or (size <= SMALL_BYTES and call.client.admits(Need.MESSAGE, size))
+
+
+def may_send_at_once(call: Call, size: int) -> bool:
+    """Return whether a complete response may be sent although its read was not admitted."""
+    return is_small(call, size) or may_continue(call, size)
 
 
 def shorten_first_step(reader: RangeReader, request: RangeRequest) -> None:

@@ -3,7 +3,7 @@
 Other requests are applied whenever a read waits. They may revoke the caller's permission or replace the
 store, and damage may be found. So a service gets the store only from `readable_store`, and opens its readers
 before it waits again. An open reader stays at its revision, so it shows nothing that is written after the
-check. It can still meet a damaged key, which `PagedRead` looks for before each step.
+check. It can still meet a damaged key, which `LongRead` looks for before each step.
 """
 
 from typing import TYPE_CHECKING

@@ -7,8 +7,8 @@ asynchronous stubs pass on a complete message before they see the status. In cas
 it on, each shortened list says that there are `more` keys.
 """
 
-from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Final
 
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
@@ -29,40 +29,30 @@ def fail_long_reply(call: Call, rest: Sequence[bytes | int], error: RpcError) ->
         rest: the unsent parts of the message. A number is the size in bytes of unsent key-values.
     """
     if call.speaks_grpc and "grpc-go/" in call.metadata.get("user-agent", ""):
-        _Filler(call, rest, error).send()
+        call.on_writable = partial(_send, call, _without_key_values(rest), error)
+        call.on_writable()
     else:
         call.fail(error)
 
 
-class _Filler:
-    """Sends the rest of a message without its key-values, at the client's speed, and then the error."""
-
-    def __init__(self, call: Call, rest: Sequence[bytes | int], error: RpcError) -> None:
-        self._call = call
-        self._error = error
-        self._parts: deque[bytes | int] = deque()
-        for part in rest:
-            if isinstance(part, bytes):
-                self._parts.append(part)
-            elif part:
-                self._parts += (_filler_head(part - _FILLER_HEAD_BYTES), part - _FILLER_HEAD_BYTES)
-        call.on_writable = self.send
-
-    def send(self) -> None:
-        call = self._call
-        parts = self._parts
-        while parts and not call.closed:
-            if call.pending_bytes > WRITABLE_BYTES:
-                return
-            part = parts.popleft()
-            if isinstance(part, int):
-                if part > _ZEROS_BYTES:
-                    parts.appendleft(part - _ZEROS_BYTES)
-                part = bytes(min(part, _ZEROS_BYTES))
-            call.continue_long_reply([part])
-        call.fail(self._error)
+def _send(call: Call, pieces: Iterator[bytes], error: RpcError) -> None:
+    """Send the pieces at the client's speed, and then the error."""
+    while not call.closed and call.pending_bytes <= WRITABLE_BYTES:
+        piece = next(pieces, None)
+        if piece is None:
+            call.fail(error)
+        else:
+            call.continue_long_reply([piece])
 
 
-def _filler_head(length: int) -> bytes:
-    groups = [length >> shift & 0x7F | 0x80 for shift in (0, 7, 14, 21)]
-    return _MORE + bytes([_FILLER_TAG, *groups, length >> 28])
+def _without_key_values(rest: Sequence[bytes | int]) -> Iterator[bytes]:
+    """Yield the rest of a message, with a filler of the same size in place of each run of key-values."""
+    for part in rest:
+        if isinstance(part, bytes):
+            yield part
+        elif part:
+            length = part - _FILLER_HEAD_BYTES
+            groups = [length >> shift & 0x7F | 0x80 for shift in (0, 7, 14, 21)]
+            yield _MORE + bytes([_FILLER_TAG, *groups, length >> 28])
+            for start in range(0, length, _ZEROS_BYTES):
+                yield bytes(min(length - start, _ZEROS_BYTES))
