@@ -1,5 +1,6 @@
 """Each kind of read, in each of its waits, against each thing that can change meanwhile."""
 
+import gc
 import re
 from itertools import count
 from pathlib import Path
@@ -9,6 +10,7 @@ import pytest
 import etcdpy
 from etcdpy.api.rpc.grpc.errors import Code
 from etcdpy.api.rpc.services.lease import Lease
+from etcdpy.api.rpc.services.long_read import LongRead
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.damage import Cause
@@ -17,6 +19,7 @@ from etcdpy.server.repair.damage_guard import DamageGuard, Guard
 from etcdpy.state.mvcc.errors import Finding
 from tests.api.rpc.bench import KEYS, MEMORY_BYTES, Bench
 from tests.api.rpc.fakes import RecordingCall
+from tests.support.collector import without_collector
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]
 
@@ -181,6 +184,22 @@ def test_a_read_is_served_while_other_accounts_change(read, wait):
         scene.auth.role_add(pb.AuthRoleAddRequest(name="another"))
         scene.finish()
         assert scene.call.error is None
+
+
+@pytest.mark.parametrize("wait", ["fetch", "admission", "identical read"])
+@pytest.mark.parametrize("read", ["list", "stream", "txn", "range compare"])
+def test_a_cancelled_read_leaves_nothing_behind(read, wait):
+    calls = []
+    with without_collector():
+        for scene in unfinished(read, wait, has_auth=False):
+            scene.call.cancel()
+            while scene.scheduled or scene.fetches or scene.ends_of_waits:
+                scene.step()
+            client = scene.call.client
+            assert (client.reserved_bytes, client.running_reads, client.waiting) == (0, 0, {})
+            assert not scene.member.state.store.compactor._holds
+            calls.append(scene.call)
+        assert not [holder for holder in gc.get_referrers(*calls) if isinstance(holder, LongRead)]
 
 
 def test_the_keys_of_a_lease_are_not_listed_if_auth_is_enabled_during_the_wait_for_the_leader():

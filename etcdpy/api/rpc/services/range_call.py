@@ -64,7 +64,7 @@ _NO_GRANT: Final = 0
 _STEPS_GRANT: Final = SMALL_BYTES
 
 # What remains after an attempt to respond: a wait before the next attempt, the rest of a range, or nothing.
-_Rest = Admission | SharedList | OpenRange | None
+type _Rest = Admission | SharedList | OpenRange | None
 
 
 class RangeCall(DecodedRange):
