@@ -14,7 +14,7 @@ from grpc import aio
 
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
 from etcdpy.api.rpc.grpc.errors import CALLER_DEADLINE, Code, RpcError, message_too_large
-from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.router import RpcType
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -156,7 +156,7 @@ class _Handler:
         if method is None:
             call.fail(self._router.unknown(path))
             return
-        if method.kind is Kind.BIDI_STREAM:
+        if method.kind is RpcType.BIDI_STREAM:
             await self._read_stream(method, call, context)
             return
         data = await self._next_message(call, context)

@@ -18,7 +18,7 @@ if __name__ == "__main__":
     sys.path.append(str(Path(__file__).resolve().parents[3]))
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
-from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.grpc.router import Method, Router, RpcType
 from etcdpy.api.rpc.port.port import REQUEST_BYTES_MIN
 from etcdpy.net.http2 import Limits
 from tests.api.rpc.grpc_wire import RECEIVE_BYTES_MAX, MemoryClient, NoMember, pack_message
@@ -46,7 +46,7 @@ CONTENT_TYPES = ("application/grpc", "application/grpc+proto", "text/plain", "Ap
 class CallRecord:
     """Records the callbacks of one call and checks their order."""
 
-    def __init__(self, runner: ProgramRunner, call: Call, kind: Kind) -> None:
+    def __init__(self, runner: ProgramRunner, call: Call, kind: RpcType) -> None:
         self.runner = runner
         self.call = call
         self.kind = kind
@@ -55,7 +55,7 @@ class CallRecord:
         self.half_closes = 0
         self.cancels = 0
         self.has_ended = False
-        if kind is Kind.BIDI_STREAM:
+        if kind is RpcType.BIDI_STREAM:
             call.on_message = self.message
             call.on_half_close = self.half_close
         call.on_cancel = self.cancel
@@ -110,7 +110,7 @@ class ProgramRunner:
         self.sends_when_writable = bool(mode & 1)
         self.other_bytes = REQUEST_BYTES_MIN if mode & 4 else 0
         member: Any = NoMember()
-        kinds = (Kind.UNARY, Kind.SERVER_STREAM, Kind.BIDI_STREAM)
+        kinds = (RpcType.UNARY, RpcType.SERVER_STREAM, RpcType.BIDI_STREAM)
         methods = [Method(path, kind, self.handler(kind)) for path, kind in zip(PATHS, kinds, strict=False)]
         window = (0, 5_000, 2**31 - 1 - 65_535)[self.next_octet() % 3]
         self.client = MemoryClient(
@@ -136,7 +136,7 @@ class ProgramRunner:
             self.pause_or_resume_transport,
         )
 
-    def handler(self, kind: Kind) -> Any:
+    def handler(self, kind: RpcType) -> Any:
         def start(call: Call, data: bytes) -> None:
             record = CallRecord(self, call, kind)
             self.records.append(record)

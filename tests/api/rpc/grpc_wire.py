@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.grpc.router import Method, Router, RpcType
 from etcdpy.api.rpc.port.http2_calls import GrpcConnection
 from etcdpy.api.rpc.port.port import Port, PortLimits
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
@@ -73,7 +73,7 @@ class NoMember:
             cls.scheduled.pop()()
 
 
-def router_of(kind: Kind, handler: Callable[[Call, bytes], None]) -> Router:
+def router_of(kind: RpcType, handler: Callable[[Call, bytes], None]) -> Router:
     """Return a router with one method at `PATH`."""
     member: Any = NoMember()
     return Router(member, [Method(PATH, kind, handler)])

@@ -3,7 +3,7 @@
 import asyncio
 from typing import TYPE_CHECKING
 
-from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.router import RpcType
 from etcdpy.net.http1.server import HttpServer
 from tests.api.rpc.grpc_wire import MemoryClient, StreamResponse, router_of
 
@@ -26,7 +26,7 @@ class HttpClient:
     ) -> None:
         self.faults: list[Exception] = []
         self.http = HttpServer(handler, self.faults.append)
-        router = router_of(Kind.UNARY, lambda call, data: call.reply(b""))
+        router = router_of(RpcType.UNARY, lambda call, data: call.reply(b""))
         self.grpc = MemoryClient(router, window=window, limits=limits, http1=self.http)
         self.grpc.layer.serves_http = True
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
-from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.grpc.router import Method, Router, RpcType
 from tests.api.rpc.fakes import FakeMember
 from tests.api.rpc.harness import RECEIVE_BYTES_MAX, Client, run_async, serving
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.usefixtures("transport")
 PATH = "/test.Service/Method"
 
 
-def router(kind: Kind, handler: Callable[[Call, bytes], None]) -> Router:
+def router(kind: RpcType, handler: Callable[[Call, bytes], None]) -> Router:
     return Router(FakeMember(), [Method(PATH, kind, handler)])
 
 
@@ -29,7 +29,7 @@ async def test_unary_call_may_reply_in_a_later_callback() -> None:
     def handle(call: Call, data: bytes) -> None:
         asyncio.get_running_loop().call_soon(call.reply, data[::-1])
 
-    async with serving(router(Kind.UNARY, handle)) as client:
+    async with serving(router(RpcType.UNARY, handle)) as client:
         assert await client.call(PATH, b"abc") == b"cba"
         assert await client.call(PATH, b"") == b""
 
@@ -42,7 +42,7 @@ async def test_call_has_path_metadata_peer_and_deadline() -> None:
         seen.append(call)
         call.reply(b"")
 
-    async with serving(router(Kind.UNARY, handle)) as client:
+    async with serving(router(RpcType.UNARY, handle)) as client:
         metadata = (("token", "t1"), ("token", "t2"), ("x-bin", b"\xff"))
         await client.call(PATH, metadata=metadata, timeout=30)
         await client.call(PATH)
@@ -64,7 +64,7 @@ async def test_ended_call_ignores_further_results() -> None:
         call.reply(b"third")
         assert call.closed
 
-    async with serving(router(Kind.UNARY, handle)) as client:
+    async with serving(router(RpcType.UNARY, handle)) as client:
         assert await client.expect_error(PATH) == (10, "first")
 
 
@@ -79,7 +79,7 @@ async def test_ended_call_ignores_further_results() -> None:
 def test_unknown_paths_are_unimplemented(path: str, message: str) -> None:
     @run_async
     async def run() -> None:
-        async with serving(router(Kind.UNARY, lambda call, data: call.reply(b""))) as client:
+        async with serving(router(RpcType.UNARY, lambda call, data: call.reply(b""))) as client:
             assert await client.expect_error(path) == (12, message)
 
     run()
@@ -87,7 +87,7 @@ def test_unknown_paths_are_unimplemented(path: str, message: str) -> None:
 
 @run_async
 async def test_too_large_message_is_refused_with_the_text_of_etcd() -> None:
-    async with serving(router(Kind.UNARY, lambda call, data: call.reply(b"ok"))) as client:
+    async with serving(router(RpcType.UNARY, lambda call, data: call.reply(b"ok"))) as client:
         assert await client.call(PATH, b"x" * RECEIVE_BYTES_MAX) == b"ok"
         with pytest.raises(Exception) as caught:  # noqa: PT011 - the arguments are checked below
             await client.call(PATH, b"x" * (RECEIVE_BYTES_MAX + 1))
@@ -97,7 +97,7 @@ async def test_too_large_message_is_refused_with_the_text_of_etcd() -> None:
 
 @run_async
 async def test_unary_call_without_a_message_is_refused() -> None:
-    async with serving(router(Kind.UNARY, lambda call, data: call.reply(b"ok"))) as client:
+    async with serving(router(RpcType.UNARY, lambda call, data: call.reply(b"ok"))) as client:
         call = client.open(PATH)
         await call.done_writing()
         assert (await call.code()).value[0] == int(Code.INTERNAL)
@@ -112,7 +112,7 @@ async def test_server_stream_sends_messages_in_order_before_the_status() -> None
         call.finish()
         call.send(b"too late")
 
-    async with serving(router(Kind.SERVER_STREAM, handle)) as client:
+    async with serving(router(RpcType.SERVER_STREAM, handle)) as client:
         call = client.channel.unary_stream(PATH)(b"")
         assert [message async for message in call] == [*(bytes((n,)) for n in range(20)), b"ab"]
 
@@ -129,7 +129,7 @@ async def test_bidirectional_stream_until_the_client_half_closes() -> None:
 
         call.on_half_close = end
 
-    async with serving(router(Kind.BIDI_STREAM, handle)) as client:
+    async with serving(router(RpcType.BIDI_STREAM, handle)) as client:
         call = client.open(PATH)
         for word in (b"one", b"two"):
             await call.write(word)
@@ -155,7 +155,7 @@ async def test_on_cancel_is_called_when_the_client_disconnects() -> None:
 
         call.on_cancel = on_cancel
 
-    async with serving(router(Kind.UNARY, handle)) as client:
+    async with serving(router(RpcType.UNARY, handle)) as client:
         call = client.channel.unary_unary(PATH)(b"")
         await started.wait()
         call.cancel()
@@ -170,7 +170,7 @@ async def test_deadline_ends_the_call_and_calls_on_cancel() -> None:
         started.set()
         call.on_cancel = cancelled.set
 
-    async with serving(router(Kind.UNARY, handle)) as client:
+    async with serving(router(RpcType.UNARY, handle)) as client:
         # Calls whose deadline passes before they reach the handler must end in the same way.
         timeout = 0.02
         while not started.is_set():
@@ -188,7 +188,7 @@ async def test_on_cancel_is_not_called_after_a_reply() -> None:
         call.on_cancel = lambda: cancelled.append(1)
         call.reply(b"")
 
-    async with serving(router(Kind.UNARY, handle)) as client:
+    async with serving(router(RpcType.UNARY, handle)) as client:
         await client.call(PATH, timeout=30)
     assert cancelled == []
 
@@ -212,7 +212,7 @@ async def test_paused_call_receives_no_messages_until_resumed() -> None:
 
         call.on_message = read
 
-    async with serving(router(Kind.BIDI_STREAM, handle)) as client:
+    async with serving(router(RpcType.BIDI_STREAM, handle)) as client:
         call = client.open(PATH)
         await call.write(b"1")
         await call.read()
@@ -244,7 +244,7 @@ async def test_pending_bytes_fall_when_the_client_reads() -> None:
         for _ in range(64):
             call.send(b"x" * (total // 64))
 
-    async with serving(router(Kind.SERVER_STREAM, handle)) as client:
+    async with serving(router(RpcType.SERVER_STREAM, handle)) as client:
         call = client.channel.unary_stream(PATH)(b"")
         first = await call.read()
         assert len(first) == total // 64
@@ -267,7 +267,7 @@ async def test_abort_ends_a_stream_and_calls_on_cancel() -> None:
         call.on_cancel = lambda: received.append("cancel")
         call.send(b"started")
 
-    async with serving(router(Kind.BIDI_STREAM, handle)) as client:
+    async with serving(router(RpcType.BIDI_STREAM, handle)) as client:
         call = client.open(PATH)
         assert await call.read() == b"started"
         calls[0].abort(RpcError(Code.UNAVAILABLE, "stopped"))

@@ -7,7 +7,7 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.api.rpc.grpc.call_metrics import OTHER_VERSION, VERSIONS_MAX, CallMetrics
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
-from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.grpc.router import Method, Router, RpcType
 from etcdpy.api.rpc.port.port import REQUEST_BYTES_MIN
 from tests.api.rpc.grpc_wire import MemoryClient, NoMember, pack_message, router_of
 
@@ -36,7 +36,7 @@ def _short(name: str) -> str:
 
 
 def test_unary_call_is_counted() -> None:
-    router = router_of(Kind.UNARY, lambda call, data: call.reply(b"result"))
+    router = router_of(RpcType.UNARY, lambda call, data: call.reply(b"result"))
     MemoryClient(router).call(b"req", VERSION)
     assert samples(router) == {
         "started_total": "1",
@@ -50,7 +50,7 @@ def test_unary_call_is_counted() -> None:
 
 
 def test_failed_unary_call_is_counted_by_its_code() -> None:
-    router = router_of(Kind.UNARY, lambda call, data: call.fail(RpcError(Code.NOT_FOUND, "no")))
+    router = router_of(RpcType.UNARY, lambda call, data: call.fail(RpcError(Code.NOT_FOUND, "no")))
     MemoryClient(router).call(b"req")
     found = samples(router)
     assert found["handled_total NotFound"] == "1"
@@ -65,7 +65,7 @@ def test_messages_of_a_stream_are_counted() -> None:
         calls.append(call)
         call.on_message = call.send
 
-    router = router_of(Kind.BIDI_STREAM, begin)
+    router = router_of(RpcType.BIDI_STREAM, begin)
     client = MemoryClient(router)
     stream = client.open(VERSION)
     for message in (b"one", b"three"):
@@ -87,14 +87,14 @@ def test_messages_of_a_stream_are_counted() -> None:
 
 
 def test_reset_stream_is_counted_as_canceled() -> None:
-    router = router_of(Kind.BIDI_STREAM, lambda call, data: None)
+    router = router_of(RpcType.BIDI_STREAM, lambda call, data: None)
     client = MemoryClient(router)
     client.reset(client.open())
     assert samples(router)["handled_total Canceled"] == "1"
 
 
 def test_call_that_is_refused_without_a_leader_is_counted() -> None:
-    router = router_of(Kind.UNARY, lambda call, data: call.reply(b""))
+    router = router_of(RpcType.UNARY, lambda call, data: call.reply(b""))
     NoMember.leader_id = 0
     try:
         response = MemoryClient(router).call(b"req", ("hasleader", "true"))
@@ -107,7 +107,7 @@ def test_call_that_is_refused_without_a_leader_is_counted() -> None:
 
 
 def test_stream_that_a_learner_refuses_is_counted_without_its_version() -> None:
-    router = router_of(Kind.BIDI_STREAM, lambda call, data: None)
+    router = router_of(RpcType.BIDI_STREAM, lambda call, data: None)
     NoMember.is_learner = True
     try:
         MemoryClient(router).open(VERSION)
@@ -117,7 +117,7 @@ def test_stream_that_a_learner_refuses_is_counted_without_its_version() -> None:
 
 
 def test_call_that_expires_before_its_request_is_complete_is_not_counted() -> None:
-    router = router_of(Kind.UNARY, lambda call, data: call.reply(b""))
+    router = router_of(RpcType.UNARY, lambda call, data: call.reply(b""))
     client = MemoryClient(router)
     client.open(("grpc-timeout", "0S"))
     client.open(("grpc-timeout", "1S"))
@@ -127,10 +127,13 @@ def test_call_that_expires_before_its_request_is_complete_is_not_counted() -> No
 
 @pytest.mark.parametrize(
     ("kind", "request_bytes_max"),
-    [(Kind.BIDI_STREAM, 100), (Kind.UNARY, 10_000)],  # refused because of the headers, because of the message
+    [
+        (RpcType.BIDI_STREAM, 100),
+        (RpcType.UNARY, 10_000),
+    ],  # refused because of the headers, because of the message
 )
 def test_call_that_fails_before_its_method_is_called_is_not_counted(
-    kind: Kind, request_bytes_max: int
+    kind: RpcType, request_bytes_max: int
 ) -> None:
     router = router_of(kind, lambda call, data: call.finish())
     expired = MemoryClient(router).call(b"", ("grpc-timeout", "0S"))
@@ -145,7 +148,7 @@ def test_unary_call_with_a_malformed_message_is_not_counted() -> None:
     def refuse(call: Call, data: bytes) -> None:
         raise DecodeError
 
-    unary, stream = (router_of(kind, refuse) for kind in (Kind.UNARY, Kind.SERVER_STREAM))
+    unary, stream = (router_of(kind, refuse) for kind in (RpcType.UNARY, RpcType.SERVER_STREAM))
     for router in (unary, stream):
         assert MemoryClient(router).call(b"req").status[0] == Code.INTERNAL
     assert samples(unary) == {}
@@ -154,7 +157,7 @@ def test_unary_call_with_a_malformed_message_is_not_counted() -> None:
 
 def test_durations_are_recorded_if_the_clock_is_set() -> None:
     calls: list[Call] = []
-    router = router_of(Kind.UNARY, lambda call, data: calls.append(call))
+    router = router_of(RpcType.UNARY, lambda call, data: calls.append(call))
     client = MemoryClient(router)
     router.clock = client.clock.time
     client.clock.advance(1)
@@ -171,7 +174,7 @@ def test_durations_are_recorded_if_the_clock_is_set() -> None:
 
 
 def test_number_of_client_versions_is_limited() -> None:
-    method = Method(PATH, Kind.UNARY, lambda call, data: None)
+    method = Method(PATH, RpcType.UNARY, lambda call, data: None)
     metrics = CallMetrics([method])
     for number in range(3 * VERSIONS_MAX):
         metrics.counts(method, f"v{number}").started += 1
@@ -182,7 +185,7 @@ def test_number_of_client_versions_is_limited() -> None:
 
 @pytest.mark.parametrize("service", ["v3lockpb.Lock", "v3electionpb.Election"])
 def test_metrics_of_lock_and_election_appear_with_their_first_call(service: str) -> None:
-    method = Method(f"/{service}/Method", Kind.UNARY, lambda call, data: None)
+    method = Method(f"/{service}/Method", RpcType.UNARY, lambda call, data: None)
     metrics = CallMetrics([method])
     assert service not in "".join(family.text for family in metrics.families(extensive=True))
     metrics.counts(method, None).started += 1

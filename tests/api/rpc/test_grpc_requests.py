@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.api.rpc.grpc.request_headers import parse_timeout
-from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.router import RpcType
 from etcdpy.api.rpc.port.http2_calls import TOO_MANY_REQUEST_BYTES
 from etcdpy.net.http2 import ErrorCode, Limits
 from tests.api.rpc.grpc_wire import PATH, RECEIVE_BYTES_MAX, MemoryClient, pack_message, router_of
@@ -49,12 +49,12 @@ def service() -> Service:
 
 @pytest.fixture
 def unary(service: Service) -> MemoryClient:
-    return MemoryClient(router_of(Kind.UNARY, service.echo))
+    return MemoryClient(router_of(RpcType.UNARY, service.echo))
 
 
 @pytest.fixture
 def bidi(service: Service) -> MemoryClient:
-    return MemoryClient(router_of(Kind.BIDI_STREAM, service.start))
+    return MemoryClient(router_of(RpcType.BIDI_STREAM, service.start))
 
 
 def test_unary_call_gets_headers_message_and_status(unary: MemoryClient) -> None:
@@ -125,13 +125,13 @@ def test_stream_may_half_close_with_its_headers(bidi: MemoryClient, service: Ser
 
 @pytest.mark.parametrize("cut", [1, 4, 6])
 def test_request_that_ends_within_a_message_is_refused(cut: int) -> None:
-    for kind, code in ((Kind.UNARY, 2), (Kind.BIDI_STREAM, 13)):
+    for kind, code in ((RpcType.UNARY, 2), (RpcType.BIDI_STREAM, 13)):
         service = Service()
         client = MemoryClient(router_of(kind, service.start))
         stream_id = client.open()
         client.body(stream_id, pack_message(b"message")[:cut], end=True)
         assert client.response(stream_id).status == (code, "unexpected EOF")
-        assert service.events == (["cancel"] if kind is Kind.BIDI_STREAM else [])
+        assert service.events == (["cancel"] if kind is RpcType.BIDI_STREAM else [])
 
 
 def test_unary_call_without_a_message_is_refused(unary: MemoryClient) -> None:
@@ -241,12 +241,12 @@ def test_call_with_a_timeout_of_zero_fails(unary: MemoryClient, service: Service
     assert unary.layer.calls == {}
 
 
-@pytest.mark.parametrize("kind", list(Kind))
-def test_deadline_ends_the_call_and_cancels_its_service(kind: Kind) -> None:
+@pytest.mark.parametrize("kind", list(RpcType))
+def test_deadline_ends_the_call_and_cancels_its_service(kind: RpcType) -> None:
     service = Service()
     client = MemoryClient(router_of(kind, service.start))
     stream_id = client.open(("grpc-timeout", "1500m"))
-    client.body(stream_id, pack_message(b""), end=kind is not Kind.BIDI_STREAM)
+    client.body(stream_id, pack_message(b""), end=kind is not RpcType.BIDI_STREAM)
     assert service.calls[0].deadline == pytest.approx(client.clock.time() + 1.5)
     client.advance(1.49)
     assert not service.calls[0].closed
@@ -262,7 +262,7 @@ def test_deadline_ends_the_call_and_cancels_its_service(kind: Kind) -> None:
 @pytest.mark.parametrize("end", ["reply", "reset", "connection"])
 def test_ended_call_removes_its_deadline(end: str) -> None:
     service = Service()
-    client = MemoryClient(router_of(Kind.UNARY, service.start))
+    client = MemoryClient(router_of(RpcType.UNARY, service.start))
     stream_id = client.open(("grpc-timeout", "1H"))
     client.body(stream_id, pack_message(b""))
     assert len(client.deadlines) == 1
@@ -398,7 +398,7 @@ def test_message_above_the_limit_is_refused_before_it_has_arrived(unary: MemoryC
 
 
 def test_complete_message_above_the_limit_is_refused() -> None:
-    client = MemoryClient(router_of(Kind.UNARY, Service().echo), limits=Limits(frame_bytes_max=1 << 20))
+    client = MemoryClient(router_of(RpcType.UNARY, Service().echo), limits=Limits(frame_bytes_max=1 << 20))
     stream_id = client.open()
     client.body(stream_id, pack_message(b"x" * (RECEIVE_BYTES_MAX + 1)), end=True, step=1 << 20)
     assert client.response(stream_id).status[0] == 8
@@ -413,7 +413,7 @@ def test_message_above_the_limit_ends_its_stream(bidi: MemoryClient, service: Se
 
 
 def test_unfinished_requests_are_limited_together(service: Service) -> None:
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start), request_bytes_max=1_050_000)
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start), request_bytes_max=1_050_000)
     incomplete = b"\0" + (90_000).to_bytes(4, "big") + bytes(89_995)
     streams = [client.open() for _ in range(12)]
     for stream_id in streams:
@@ -435,7 +435,7 @@ def test_unfinished_requests_are_limited_together(service: Service) -> None:
 
 
 def test_undelivered_data_of_paused_calls_is_limited(service: Service) -> None:
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start), request_bytes_max=1_000_000)
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start), request_bytes_max=1_000_000)
     stream_id = client.open()
     service.calls[0].pause_reading()
     for _ in range(10):
@@ -465,7 +465,7 @@ def test_random_messages_arrive_whole(
     messages: list[tuple[bytes, int]], cuts: list[int], ended: bool
 ) -> None:
     service = Service()
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start))
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start))
     stream_id = client.open(GZIP)
     data = b"".join(
         pack_message(gzip.compress(message) if flag else message, flag) for message, flag in messages
@@ -480,9 +480,9 @@ def test_random_messages_arrive_whole(
     assert service.events == (["half-close"] if ended else [])
 
 
-@given(st.lists(st.binary(max_size=200), max_size=8), st.booleans(), st.sampled_from(list(Kind)))
+@given(st.lists(st.binary(max_size=200), max_size=8), st.booleans(), st.sampled_from(list(RpcType)))
 @settings(derandomize=True, max_examples=examples(200), deadline=None)
-def test_invalid_bodies_do_not_close_the_connection(pieces: list[bytes], ended: bool, kind: Kind) -> None:
+def test_invalid_bodies_do_not_close_the_connection(pieces: list[bytes], ended: bool, kind: RpcType) -> None:
     service = Service()
     client = MemoryClient(router_of(kind, service.start))
     stream_id = client.open(GZIP)

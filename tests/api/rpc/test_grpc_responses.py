@@ -17,7 +17,7 @@ from etcdpy.api.rpc import services
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.request_headers import STATUS_MESSAGE_BYTES_MAX, percent_encode
-from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.grpc.router import Method, Router, RpcType
 from etcdpy.api.rpc.port.http2_calls import BATCH_BYTES, LARGE_REPLY_BYTES
 from etcdpy.api.rpc.port.listeners import http2_limits
 from etcdpy.config.settings import Config
@@ -64,7 +64,7 @@ def service() -> Service:
 @pytest.fixture
 def stream(service: Service) -> MemoryClient:
     """Return a client with an open call on stream 1."""
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start))
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start))
     assert client.open() == 1
     return client
 
@@ -124,7 +124,7 @@ def test_status_without_messages_is_trailers_only(stream: MemoryClient, service:
 
 @pytest.mark.parametrize("first", ["reply", "finish", "fail", "abort"])
 def test_ended_call_ignores_further_responses(service: Service, first: str) -> None:
-    client = MemoryClient(router_of(Kind.UNARY, service.start))
+    client = MemoryClient(router_of(RpcType.UNARY, service.start))
     client.open()
     client.body(1, pack_message(b""), end=True)
     call = service.call
@@ -222,7 +222,7 @@ def test_complete_long_reply_succeeds(stream: MemoryClient, service: Service) ->
 
 
 def test_cancelled_call_releases_its_queued_response(service: Service) -> None:
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start), window=0)
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start), window=0)
     client.open()
     service.call.send(b"x" * 10 * MIB)
     client.flush()
@@ -233,7 +233,7 @@ def test_cancelled_call_releases_its_queued_response(service: Service) -> None:
 
 
 def test_lost_connection_cancels_every_call(service: Service) -> None:
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start))
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start))
     for _ in range(5):
         client.open(("grpc-timeout", "1H"))
     service.calls[0].finish()
@@ -268,7 +268,7 @@ def test_status_message_is_percent_encoded(message: str, encoded: str) -> None:
 @settings(derandomize=True, max_examples=examples(200), deadline=None)
 def test_any_status_message_arrives(message: str) -> None:
     client = MemoryClient(
-        router_of(Kind.UNARY, lambda call, data: call.fail(RpcError(Code.ABORTED, message)))
+        router_of(RpcType.UNARY, lambda call, data: call.fail(RpcError(Code.ABORTED, message)))
     )
     _, encoded = client.call().status
     assert encoded.isascii()
@@ -279,7 +279,7 @@ def test_long_status_message_is_truncated() -> None:
     for letter in ("x", "é", "\n"):
         text = letter * 3 * STATUS_MESSAGE_BYTES_MAX
         error = RpcError(Code.ABORTED, text)
-        client = MemoryClient(router_of(Kind.UNARY, lambda call, data, error=error: call.fail(error)))  # type: ignore[misc]
+        client = MemoryClient(router_of(RpcType.UNARY, lambda call, data, error=error: call.fail(error)))  # type: ignore[misc]
         _, encoded = client.call().status
         whole = unquote_to_bytes(encoded)
         assert text.encode().startswith(whole)
@@ -291,7 +291,7 @@ def test_long_status_message_is_truncated() -> None:
 
 
 def test_data_beyond_the_window_is_pending(service: Service) -> None:
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start), window=0)
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start), window=0)
     client.open()
     service.call.send(b"x" * 200_000)
     client.flush()
@@ -308,7 +308,7 @@ def test_data_beyond_the_window_is_pending(service: Service) -> None:
 
 
 def test_on_writable_is_not_called_below_the_limit(service: Service) -> None:
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start), window=0)
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start), window=0)
     client.open()
     service.call.send(b"x" * (WINDOW_DEFAULT - 5))
     client.flush()
@@ -321,7 +321,7 @@ def test_on_writable_is_not_called_below_the_limit(service: Service) -> None:
 
 
 def test_on_writable_is_called_once_each_time_the_limit_was_exceeded(service: Service) -> None:
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start), window=0)
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start), window=0)
     client.open()
     service.call.send(b"x" * (WINDOW_DEFAULT - 5))
     for _ in range(3):
@@ -335,7 +335,7 @@ def test_on_writable_is_called_once_each_time_the_limit_was_exceeded(service: Se
 
 def test_service_may_send_within_on_writable(service: Service) -> None:
     total, sent = 8 * MIB, 0
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start))
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start))
     client.open()
     call = service.call
 
@@ -356,7 +356,7 @@ def test_service_may_send_within_on_writable(service: Service) -> None:
 
 
 def test_on_writable_is_not_called_for_an_ended_call(service: Service) -> None:
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start), window=0)
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start), window=0)
     client.open()
     service.call.send(b"x" * 500_000)
     service.call.finish()
@@ -398,8 +398,8 @@ def large_and_small(size: int) -> Router:
         call.reply(b"small")
 
     methods = [
-        Method(PATH, Kind.UNARY, lambda call, data: call.reply(blob)),
-        Method("/test.Service/Small", Kind.UNARY, small),
+        Method(PATH, RpcType.UNARY, lambda call, data: call.reply(blob)),
+        Method("/test.Service/Small", RpcType.UNARY, small),
     ]
     return Router(NoMember(), methods)  # type: ignore[arg-type]  # has all that the router needs
 
@@ -537,7 +537,7 @@ def test_call_may_end_while_paused(stream: MemoryClient, service: Service) -> No
 def test_window_of_a_paused_call_stays_closed(service: Service) -> None:
     window = 100_000
     limits = Limits(stream_window_bytes=window, writable_bytes=WRITABLE_BYTES)
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start), limits=limits)
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start), limits=limits)
     client.open()
     service.call.pause_reading()
     for _ in range(10):
@@ -559,7 +559,7 @@ def test_window_of_a_paused_call_stays_closed(service: Service) -> None:
 
 @pytest.mark.release
 def test_paused_call_decompresses_nothing(service: Service) -> None:
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start))
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start))
     client.open(("grpc-encoding", "gzip"))
     service.call.pause_reading()
     bomb = pack_message(gzip.compress(bytes(100_000)), 1)
@@ -618,7 +618,7 @@ def test_keepalive_flags_set_the_http2_limits() -> None:
 
 def test_more_calls_than_allowed_are_refused(service: Service) -> None:
     limits = Limits(streams_max=3, writable_bytes=WRITABLE_BYTES)
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, service.start), limits=limits)
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, service.start), limits=limits)
     for _ in range(4):
         client.open()
     assert client.response(7).reset == ErrorCode.REFUSED_STREAM

@@ -22,7 +22,7 @@ import json
 import pytest
 
 from etcdpy import embed
-from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.router import RpcType
 from etcdpy.api.rpc.port.listeners import HELD_BYTES_MIN
 from etcdpy.client import AsyncClient
 from etcdpy.config.settings import Config
@@ -41,7 +41,7 @@ def test_forty_of_the_largest_requests_and_responses_fit_into_the_least_memory()
     pieces = [packed[start : start + 16_384] for start in range(0, len(packed), 16_384)]
 
     async def scenario():
-        router = router_of(Kind.UNARY, lambda call, data: calls.append(call))
+        router = router_of(RpcType.UNARY, lambda call, data: calls.append(call))
         limits = {"request_bytes_total_max": HELD_BYTES_MIN, "response_bytes_total_max": HELD_BYTES_MIN}
         async with listening(make_port(router, **limits)) as number:
             peer = await GrpcPeer.connect(f"http://127.0.0.1:{number}")

@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.api.rpc.grpc.errors import RpcError
 from etcdpy.api.rpc.grpc.message_reader import STEP_INPUT_BYTES, STEP_OUTPUT_BYTES, MessageReader
-from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.router import RpcType
 from etcdpy.api.rpc.port.connection import TURN_FRAMES_MAX, TURN_RESPONSE_BYTES_MAX
 from etcdpy.api.rpc.port.http2_calls import TOO_MANY_REQUEST_BYTES
 from etcdpy.api.rpc.port.tls_transport import EMPTY_RECORDS_MAX
@@ -68,7 +68,7 @@ async def test_requests_in_one_write_are_served_over_many_turns() -> None:
         call.reply(data)
 
     count = 10 * TURN_FRAMES_MAX
-    async with listening(make_port(router_of(Kind.UNARY, handle))) as number:
+    async with listening(make_port(router_of(RpcType.UNARY, handle))) as number:
         peer = await open_peer(number)
         next_turn()
         for message in range(count):
@@ -96,7 +96,7 @@ async def test_requests_with_large_responses_are_served_over_more_turns() -> Non
         calls[turn] += 1
         call.reply(large)
 
-    async with listening(make_port(router_of(Kind.UNARY, handle))) as number:
+    async with listening(make_port(router_of(RpcType.UNARY, handle))) as number:
         peer = await open_peer(number)
         next_turn()
         for _ in range(50):
@@ -111,7 +111,7 @@ def test_many_messages_in_one_frame_are_delivered_in_steps() -> None:
     def start(call: Call, data: bytes) -> None:
         call.on_message = received.append
 
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, start))
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, start))
     stream_id = client.open()
     messages = [b"%d" % number for number in range(1000)]
     client.engine.receive_data(
@@ -128,7 +128,7 @@ def test_reset_drops_messages_that_are_not_delivered_yet() -> None:
     def start(call: Call, data: bytes) -> None:
         call.on_message = received.append
 
-    client = MemoryClient(router_of(Kind.BIDI_STREAM, start))
+    client = MemoryClient(router_of(RpcType.BIDI_STREAM, start))
     data = wire.body(client.open(), pack_message(b"") * 1000) + wire.reset(1)
     client.engine.receive_data(data, client.clock.time())
     client.flush()
@@ -200,7 +200,7 @@ def send_mebibyte(peer: GrpcPeer) -> int:
 @on_both_loops
 async def test_client_with_much_request_data_does_not_block_others() -> None:
     calls: list[Call] = []
-    router = router_of(Kind.UNARY, lambda call, data: calls.append(call))
+    router = router_of(RpcType.UNARY, lambda call, data: calls.append(call))
     port = make_port(router, request_bytes_total_max=10 * MIB)
     async with listening(port) as number:
         attacker, other = await open_peer(number), await open_peer(number)
@@ -223,7 +223,7 @@ async def test_client_with_much_request_data_does_not_block_others() -> None:
 async def test_unread_responses_that_cannot_wait_are_limited() -> None:
     """Those of committed writes are like that. The connection with the most unread data is closed."""
     port = make_port(
-        router_of(Kind.UNARY, lambda call, data: call.reply(bytes(MIB))), response_bytes_total_max=10 * MIB
+        router_of(RpcType.UNARY, lambda call, data: call.reply(bytes(MIB))), response_bytes_total_max=10 * MIB
     )
     async with listening(port) as number:
         attacker, other = await open_peer(number, window=0), await open_peer(number)
@@ -239,7 +239,8 @@ async def test_unread_stream_messages_are_limited() -> None:
     """Messages of open streams cannot be refused. The connection with most unread data is closed."""
     calls: list[Call] = []
     port = make_port(
-        router_of(Kind.BIDI_STREAM, lambda call, data: calls.append(call)), response_bytes_total_max=10 * MIB
+        router_of(RpcType.BIDI_STREAM, lambda call, data: calls.append(call)),
+        response_bytes_total_max=10 * MIB,
     )
     async with listening(port) as number:
         attacker, other = await open_peer(number, window=0), await open_peer(number, window=0)
@@ -267,7 +268,9 @@ def test_memory_size_is_plausible() -> None:
 async def test_new_connection_replaces_the_one_idle_longest() -> None:
     calls: list[Call] = []
     port = make_port(
-        router_of(Kind.UNARY, lambda call, data: calls.append(call)), connections_max=3, idle_seconds_min=600
+        router_of(RpcType.UNARY, lambda call, data: calls.append(call)),
+        connections_max=3,
+        idle_seconds_min=600,
     )
     async with listening(port) as number:
         busy = await open_peer(number)

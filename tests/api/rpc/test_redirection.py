@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from etcdpy.api.rpc.grpc.errors import Code, Unprocessed
-from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.router import RpcType
 from etcdpy.api.rpc.port import connection
 from etcdpy.client import AsyncClient, Unavailable
 from etcdpy.net.http2 import ErrorCode
@@ -91,7 +91,7 @@ def test_one_write_can_be_refused_on_a_connection_that_stays_open():
     def refuse(call, data):
         raise Unprocessed(Timeout(), ends_connection=False)
 
-    client = MemoryClient(router_of(Kind.UNARY, refuse))
+    client = MemoryClient(router_of(RpcType.UNARY, refuse))
     assert {client.call(b"", GO).reset for _ in range(2000)} == {ErrorCode.REFUSED_STREAM}
     assert not [frame for frame in client.control if frame.kind == GOAWAY]
 

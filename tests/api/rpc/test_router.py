@@ -6,8 +6,8 @@ from etcdpy.api.rpc.grpc.errors import Unprocessed
 from etcdpy.api.rpc.grpc.router import (
     CHECKED_STREAMS_MAX,
     LEADERLESS_CHECKS_MAX,
-    Kind,
     Router,
+    RpcType,
     TrackedStreams,
 )
 from etcdpy.api.rpc.services import Health, make_router
@@ -165,7 +165,9 @@ def test_malformed_requests_are_an_internal_error(router: Router) -> None:
     for path in router.paths:
         method = router.method(path)
         assert method is not None
-        if method.kind is Kind.UNARY and path.endswith(("/Put", "/Range", "/Txn", "/LeaseGrant", "/UserAdd")):
+        if method.kind is RpcType.UNARY and path.endswith(
+            ("/Put", "/Range", "/Txn", "/LeaseGrant", "/UserAdd")
+        ):
             call = start(router, path, b"\x0a\xff")
             assert call.error is not None
             assert int(call.error.code) == 13

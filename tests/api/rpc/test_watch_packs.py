@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.grpc.router import Method, Router, RpcType
 from etcdpy.api.rpc.port.http2_call import BATCH_BYTES
 from etcdpy.api.rpc.services.watch import COPIED_BYTES_MAX, PROXY_PENDING_BYTES_MAX
 from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, unpack
@@ -104,5 +104,5 @@ async def test_only_consecutive_joinable_messages_are_joined():
         call.send_joinable(b"d")
         call.finish()
 
-    async with serving(Router(FakeMember(), [Method(WATCH, Kind.SERVER_STREAM, answer)])) as client:
+    async with serving(Router(FakeMember(), [Method(WATCH, RpcType.SERVER_STREAM, answer)])) as client:
         assert await client.stream(WATCH, pb.WatchRequest()) == [b"ab", b"c", b"d"]

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.grpc.router import Method, Router, RpcType
 from etcdpy.api.rpc.port.connection import Connection, ServedProtocols
 from etcdpy.api.rpc.port.listeners import TICK_S, http2_limits
 from etcdpy.api.rpc.port.overload_report import OverloadReport
@@ -38,9 +38,9 @@ class TickingPort:
         member: Any = NoMember()
         member.work = Scheduler(self.clock.call_soon, self.clock.time)
         methods = [
-            Method(HOLD, Kind.UNARY, self._hold),
-            Method(STREAM, Kind.BIDI_STREAM, self._hold),
-            Method(ECHO, Kind.UNARY, lambda call, data: call.reply(data)),
+            Method(HOLD, RpcType.UNARY, self._hold),
+            Method(STREAM, RpcType.BIDI_STREAM, self._hold),
+            Method(ECHO, RpcType.UNARY, lambda call, data: call.reply(data)),
         ]
         router = Router(member, methods)
         loop: Any = self.clock

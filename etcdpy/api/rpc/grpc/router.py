@@ -45,7 +45,7 @@ ENDED_STREAMS_MAX: Final = 256
 CHECKED_STREAMS_MAX: Final = 8192
 
 
-class Kind(Enum):
+class RpcType(Enum):
     """Whether the request and the response of a method are single messages or streams."""
 
     UNARY = auto()  # called with the request, responds with `reply`
@@ -60,12 +60,12 @@ class Kind(Enum):
     @property
     def has_one_request(self) -> bool:
         """Whether the client sends exactly one message."""
-        return self is not Kind.BIDI_STREAM
+        return self is not RpcType.BIDI_STREAM
 
     @property
     def has_one_response(self) -> bool:
         """Whether a successful call has exactly one response message."""
-        return self is Kind.UNARY
+        return self is RpcType.UNARY
 
 
 class OnLearner(Enum):
@@ -86,7 +86,7 @@ class Method:
     """
 
     path: str
-    kind: Kind
+    kind: RpcType
     handler: Callable[[Call, bytes], None]
     on_learner: OnLearner = OnLearner.NEVER
     writes: bool = False
@@ -166,7 +166,7 @@ class DataStreams:
 
     def track(self, method: Method) -> Method:
         """Return the method, with a handler that registers its calls if they are streams of data."""
-        if method.kind is Kind.UNARY or method.while_damaged:
+        if method.kind is RpcType.UNARY or method.while_damaged:
             return method
         return replace(method, handler=partial(self._start, method.handler))
 
@@ -262,7 +262,7 @@ class Router:
             if metadata.get("hasleader") == "true":
                 if not member.leader_id:
                     raise NoLeader
-                if method.kind is not Kind.UNARY:
+                if method.kind is not RpcType.UNARY:
                     self.leader_requirement.add(call)
             if metadata and member.state.auth.is_enabled and self._wait_for_token(method, call, data):
                 return
@@ -301,7 +301,7 @@ class Router:
         if self.observe is not None and call.observation is None:
             call.observation = self.observe(method, call, data)
         traffic = self.backpressure.traffic
-        if traffic is not None and call.flow is None and method.kind is not Kind.BIDI_STREAM:
+        if traffic is not None and call.flow is None and method.kind is not RpcType.BIDI_STREAM:
             traffic.received(call, data)
 
     def _check_not_aside(self, method: Method) -> None:
@@ -358,13 +358,13 @@ class Router:
 
 
 def _fail(method: Method, call: Call, data: bytes, error: Exception) -> None:
-    if isinstance(error, DecodeError) and method.kind is Kind.UNARY:
+    if isinstance(error, DecodeError) and method.kind is RpcType.UNARY:
         # As in etcd, a unary RPC whose request cannot be decoded is not counted in the metrics.
         call.counts.started -= 1
         call.counts.received_bytes -= len(data)
         call.counts = UNCOUNTED
     explained = call.client.shared.guard.explain(error)
-    call.fail(to_rpc_error(explained, in_stream=method.kind is not Kind.UNARY))
+    call.fail(to_rpc_error(explained, in_stream=method.kind is not RpcType.UNARY))
 
 
 def _check_learner(method: Method, data: bytes) -> None:

@@ -21,7 +21,7 @@ lazy from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, message_too_large
 from etcdpy.api.rpc.grpc.request_headers import parse_timeout
-from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.grpc.router import Method, Router, RpcType
 from etcdpy.api.rpc.http.gateway_call import WHOLE_MESSAGE_COPIES, GatewayCall
 from etcdpy.api.rpc.http.gateway_json import (
     STEP_BYTES,
@@ -140,7 +140,7 @@ class Gateway:
         call = self._new_call(request, route, metadata_of(request.headers))
         try:
             data = b""
-            if route.method.kind is not Kind.BIDI_STREAM:
+            if route.method.kind is not RpcType.BIDI_STREAM:
                 try:
                     data = await self._receive(request, route, call)
                 except RpcError as error:
@@ -154,7 +154,7 @@ class Gateway:
                 call.range_json = RangeJson()
             if not call.closed:
                 self.start_call(route, call, data)
-            if route.method.kind is Kind.UNARY:
+            if route.method.kind is RpcType.UNARY:
                 return await self._respond_unary(request, route, call)
             call.copies = WHOLE_MESSAGE_COPIES
             return await self._respond_stream(request, route, call)
@@ -262,7 +262,7 @@ class Gateway:
 
     async def _respond_stream(self, request: Request, route: Route, call: GatewayCall) -> Response | None:
         reader = None
-        if route.method.kind is Kind.BIDI_STREAM:
+        if route.method.kind is RpcType.BIDI_STREAM:
             reader = asyncio.create_task(self._read_stream(request, route, call))
         try:
             return await self._write_stream(request, route, call)

@@ -10,7 +10,7 @@ import asyncio
 from typing import Any
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
-from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.router import RpcType
 from etcdpy.api.rpc.http.gateway_json import JsonSplitter, MalformedJson
 from etcdpy.net.http1.messages import Request, Response
 lazy from etcdpy.api.rpc.http.gateway import Gateway, Route
@@ -54,7 +54,7 @@ class WebSocketCall:
             return Response(400, "Bad Request\n")
         reader = asyncio.create_task(self._read(socket))
         try:
-            if self._route.method.kind is Kind.BIDI_STREAM:
+            if self._route.method.kind is RpcType.BIDI_STREAM:
                 self._gateway.start_call(self._route, self._call, b"")
             else:
                 waits: list[asyncio.Future[Any]] = [reader, self._first_message]
@@ -85,7 +85,7 @@ class WebSocketCall:
             self._call.cancel()
 
     async def _pass_message(self, data: bytes) -> None:
-        if self._route.method.kind is Kind.BIDI_STREAM:
+        if self._route.method.kind is RpcType.BIDI_STREAM:
             await self._call.wait_readable()
             self._call.receive(data)
         elif not self._first_message.done():
@@ -93,7 +93,7 @@ class WebSocketCall:
 
     async def _write(self, socket: WebSocket) -> None:
         call = self._call
-        is_unary = self._route.method.kind is Kind.UNARY
+        is_unary = self._route.method.kind is RpcType.UNARY
         try:
             while True:
                 messages = call.take_messages()

@@ -20,7 +20,7 @@ from etcdpy.api.rpc.grpc.errors import (
     to_rpc_error,
 )
 from etcdpy.api.rpc.grpc.message_reader import PREFIX_BYTES, MessageReader
-from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.router import RpcType
 from etcdpy.api.rpc.port.abandoned_calls import UNCOUNTED_STREAM_BYTES_MAX, Remains
 from etcdpy.api.rpc.port.redirection import redirect
 from etcdpy.api.rpc.port.trailers import failure_trailers
@@ -242,7 +242,7 @@ class Http2Call(Call):
         """Pass a request message to the handler."""
         method = self.route.method
         assert method is not None, self.path
-        if method.kind is not Kind.BIDI_STREAM:
+        if method.kind is not RpcType.BIDI_STREAM:
             if self._request_state == _DELIVERED:
                 return
             self._request_state = _DELIVERED
@@ -272,9 +272,9 @@ class Http2Call(Call):
         method = self.route.method
         assert method is not None, self.path
         if self.reader is not None:
-            code = Code.INTERNAL if method.kind is Kind.BIDI_STREAM else Code.UNKNOWN
+            code = Code.INTERNAL if method.kind is RpcType.BIDI_STREAM else Code.UNKNOWN
             self.abort(RpcError(code, "unexpected EOF"))
-        elif method.kind is not Kind.BIDI_STREAM:
+        elif method.kind is not RpcType.BIDI_STREAM:
             self.abort(RpcError(Code.INTERNAL, "grpc: the request message is missing"))
         elif self.on_half_close is not None:
             self.on_half_close()
@@ -310,8 +310,10 @@ class Http2Call(Call):
         method = self.route.method
         if method is None or self.counts is UNCOUNTED:
             return
-        if method.kind is not Kind.BIDI_STREAM or self.route.size > UNCOUNTED_STREAM_BYTES_MAX:
-            self._remains = Remains(self._connection, self.request_bytes, is_unary=method.kind is Kind.UNARY)
+        if method.kind is not RpcType.BIDI_STREAM or self.route.size > UNCOUNTED_STREAM_BYTES_MAX:
+            self._remains = Remains(
+                self._connection, self.request_bytes, is_unary=method.kind is RpcType.UNARY
+            )
 
     def pause_reading(self) -> None:
         """Stop delivering request messages. The client can send until the stream's window is full."""
@@ -527,7 +529,7 @@ class Http2Call(Call):
     def _count_end_of_messages(self) -> None:
         """Count the end of a request stream as one more message, as go-grpc-prometheus does."""
         method = self.route.method
-        if method is not None and method.kind is Kind.BIDI_STREAM and self._request_state != _DELIVERED:
+        if method is not None and method.kind is RpcType.BIDI_STREAM and self._request_state != _DELIVERED:
             self.counts.received += 1
 
     def _count_failure(self, code: Code | None) -> None:

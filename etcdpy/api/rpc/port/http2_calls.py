@@ -14,7 +14,7 @@ from etcdpy.api.rpc.grpc.call_metrics import UNCOUNTED
 from etcdpy.api.rpc.grpc.errors import CALLER_DEADLINE, RpcError
 from etcdpy.api.rpc.grpc.message_reader import PREFIX_BYTES
 from etcdpy.api.rpc.grpc.request_headers import TIMEOUT, Route, parse_timeout, read_route
-from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.router import RpcType
 from etcdpy.api.rpc.port.abandoned_calls import CANCELS_PER_STEP
 from etcdpy.api.rpc.port.http2_call import (
     BATCH_BYTES,
@@ -144,7 +144,7 @@ class GrpcConnection:
                 return
             call.deadline = self.clock() + (timeout_s - self.waited_s)
             self.deadlines.add(call)
-        if route.method.kind is Kind.BIDI_STREAM:
+        if route.method.kind is RpcType.BIDI_STREAM:
             call.counts = route.counts
             self.router.start(route.method, call)
         if end_stream:
@@ -162,7 +162,7 @@ class GrpcConnection:
         if (
             method is None
             or not self.serves_grpc
-            or method.kind is Kind.BIDI_STREAM
+            or method.kind is RpcType.BIDI_STREAM
             or (timeout_s is not None and timeout_s <= self.waited_s)
             or not 0 <= size <= self.receive_bytes_max
             or data[0]
@@ -264,7 +264,7 @@ class GrpcConnection:
     def end_streams(self, error: RpcError) -> None:
         """Abort all bidirectional streams during shutdown, since they would never end on their own."""
         for call in list(self.calls.values()):
-            if call.route.method is not None and call.route.method.kind is Kind.BIDI_STREAM:
+            if call.route.method is not None and call.route.method.kind is RpcType.BIDI_STREAM:
                 call.abort(error)
 
     @property

@@ -9,7 +9,7 @@ from functools import partial
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import auth_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method
+from etcdpy.api.rpc.grpc.router import Method, RpcType
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.names import encode_name
@@ -44,15 +44,15 @@ class Auth(Service):
     def methods(self) -> list[Method]:
         service = "/etcdserverpb.Auth/"
         proposed = [
-            Method(service + name, Kind.UNARY, partial(self._propose, kind))
+            Method(service + name, RpcType.UNARY, partial(self._propose, kind))
             for name, kind in PROPOSED.items()
         ]
         return [
             *proposed,
-            Method(service + "UserAdd", Kind.UNARY, self.user_add),
-            Method(service + "RoleAdd", Kind.UNARY, self.role_add),
-            Method(service + "UserChangePassword", Kind.UNARY, self.user_change_password),
-            Method(service + "Authenticate", Kind.UNARY, self.authenticate),
+            Method(service + "UserAdd", RpcType.UNARY, self.user_add),
+            Method(service + "RoleAdd", RpcType.UNARY, self.role_add),
+            Method(service + "UserChangePassword", RpcType.UNARY, self.user_change_password),
+            Method(service + "Authenticate", RpcType.UNARY, self.authenticate),
         ]
 
     def authenticate(self, call: Call, data: bytes) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_admin, check_user, token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method
+from etcdpy.api.rpc.grpc.router import Method, RpcType
 from etcdpy.api.rpc.services.base import Service, run_read
 from etcdpy.proto.rpc_pb2 import (
     MemberAddRequest,
@@ -26,11 +26,11 @@ class Cluster(Service):
     def methods(self) -> list[Method]:
         service = "/etcdserverpb.Cluster/"
         return [
-            Method(service + "MemberAdd", Kind.UNARY, partial(self._change, MemberAddRequest)),
-            Method(service + "MemberRemove", Kind.UNARY, partial(self._change, MemberRemoveRequest)),
-            Method(service + "MemberUpdate", Kind.UNARY, partial(self._change, MemberUpdateRequest)),
-            Method(service + "MemberList", Kind.UNARY, self.member_list, while_damaged=True),
-            Method(service + "MemberPromote", Kind.UNARY, partial(self._change, MemberPromoteRequest)),
+            Method(service + "MemberAdd", RpcType.UNARY, partial(self._change, MemberAddRequest)),
+            Method(service + "MemberRemove", RpcType.UNARY, partial(self._change, MemberRemoveRequest)),
+            Method(service + "MemberUpdate", RpcType.UNARY, partial(self._change, MemberUpdateRequest)),
+            Method(service + "MemberList", RpcType.UNARY, self.member_list, while_damaged=True),
+            Method(service + "MemberPromote", RpcType.UNARY, partial(self._change, MemberPromoteRequest)),
         ]
 
     def member_list(self, call: Call, data: bytes) -> None:

@@ -10,7 +10,7 @@ from functools import partial
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method
+from etcdpy.api.rpc.grpc.router import Method, RpcType
 from etcdpy.api.rpc.services.internal_calls import (
     DeletionWait,
     InternalCall,
@@ -51,11 +51,11 @@ class Election:
     def methods(self) -> list[Method]:
         service = "/v3electionpb.Election/"
         return [
-            Method(service + "Campaign", Kind.UNARY, self.campaign),
-            Method(service + "Proclaim", Kind.UNARY, self.proclaim),
-            Method(service + "Leader", Kind.UNARY, self.leader),
-            Method(service + "Observe", Kind.SERVER_STREAM, self.observe),
-            Method(service + "Resign", Kind.UNARY, self.resign),
+            Method(service + "Campaign", RpcType.UNARY, self.campaign),
+            Method(service + "Proclaim", RpcType.UNARY, self.proclaim),
+            Method(service + "Leader", RpcType.UNARY, self.leader),
+            Method(service + "Observe", RpcType.SERVER_STREAM, self.observe),
+            Method(service + "Resign", RpcType.UNARY, self.resign),
         ]
 
     def campaign(self, call: Call, data: bytes) -> None:

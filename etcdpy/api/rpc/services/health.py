@@ -5,7 +5,7 @@ There is a single status for the whole server, reported under the empty service 
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method
+from etcdpy.api.rpc.grpc.router import Method, RpcType
 from etcdpy.proto.health_pb2 import HealthCheckRequest, HealthCheckResponse, HealthListResponse
 from etcdpy.server.repair.damage_guard import Guard
 lazy from etcdpy.api.rpc.grpc.call import Call
@@ -23,9 +23,9 @@ class Health:
     def methods(self) -> list[Method]:
         service = "/grpc.health.v1.Health/"
         return [
-            Method(service + "Check", Kind.UNARY, self.check, while_damaged=True),
-            Method(service + "List", Kind.UNARY, self.list, while_damaged=True),
-            Method(service + "Watch", Kind.SERVER_STREAM, self.watch, while_damaged=True),
+            Method(service + "Check", RpcType.UNARY, self.check, while_damaged=True),
+            Method(service + "List", RpcType.UNARY, self.list, while_damaged=True),
+            Method(service + "Watch", RpcType.SERVER_STREAM, self.watch, while_damaged=True),
         ]
 
     def set_serving(self, is_serving: bool) -> None:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import check_admin
 from etcdpy.api.rpc.grpc.request_decoding import decode_request, encode_canonical
-from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.api.rpc.grpc.router import Method, OnLearner, RpcType
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.api.rpc.services.checked_write import CheckedWrite
 from etcdpy.api.rpc.services.large_response import send_large_txn
@@ -79,12 +79,12 @@ class KV(Service):
     def methods(self) -> list[Method]:
         service = "/etcdserverpb.KV/"
         return [
-            Method(service + "Range", Kind.UNARY, self.range, OnLearner.IF_SERIALIZABLE),
-            Method(service + "RangeStream", Kind.SERVER_STREAM, self.range_stream),
-            Method(service + "Put", Kind.UNARY, self.put, writes=True),
-            Method(service + "DeleteRange", Kind.UNARY, self.delete_range, writes=True),
-            Method(service + "Txn", Kind.UNARY, self.txn, writes=True),
-            Method(service + "Compact", Kind.UNARY, self.compact),
+            Method(service + "Range", RpcType.UNARY, self.range, OnLearner.IF_SERIALIZABLE),
+            Method(service + "RangeStream", RpcType.SERVER_STREAM, self.range_stream),
+            Method(service + "Put", RpcType.UNARY, self.put, writes=True),
+            Method(service + "DeleteRange", RpcType.UNARY, self.delete_range, writes=True),
+            Method(service + "Txn", RpcType.UNARY, self.txn, writes=True),
+            Method(service + "Compact", RpcType.UNARY, self.compact),
         ]
 
     def put(self, call: Call, data: bytes) -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_lease_keys, check_renewal, check_user, may_delete, user_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method
+from etcdpy.api.rpc.grpc.router import Method, RpcType
 from etcdpy.api.rpc.services.base import Service, run_read
 from etcdpy.proto.rpc_pb2 import (
     LeaseGrantRequest,
@@ -51,11 +51,11 @@ class Lease(Service):
     def methods(self) -> list[Method]:
         service = "/etcdserverpb.Lease/"
         return [
-            Method(service + "LeaseGrant", Kind.UNARY, self.grant, writes=True),
-            Method(service + "LeaseRevoke", Kind.UNARY, self.revoke),
-            Method(service + "LeaseKeepAlive", Kind.BIDI_STREAM, self.keep_alive),
-            Method(service + "LeaseTimeToLive", Kind.UNARY, self.time_to_live),
-            Method(service + "LeaseLeases", Kind.UNARY, self.leases),
+            Method(service + "LeaseGrant", RpcType.UNARY, self.grant, writes=True),
+            Method(service + "LeaseRevoke", RpcType.UNARY, self.revoke),
+            Method(service + "LeaseKeepAlive", RpcType.BIDI_STREAM, self.keep_alive),
+            Method(service + "LeaseTimeToLive", RpcType.UNARY, self.time_to_live),
+            Method(service + "LeaseLeases", RpcType.UNARY, self.leases),
         ]
 
     def grant(self, call: Call, data: bytes) -> None:

@@ -9,7 +9,7 @@ from functools import partial
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method
+from etcdpy.api.rpc.grpc.router import Method, RpcType
 from etcdpy.api.rpc.services.internal_calls import (
     DeletionWait,
     InternalClient,
@@ -34,8 +34,8 @@ class Lock:
     def methods(self) -> list[Method]:
         service = "/v3lockpb.Lock/"
         return [
-            Method(service + "Lock", Kind.UNARY, self.lock),
-            Method(service + "Unlock", Kind.UNARY, self.unlock),
+            Method(service + "Lock", RpcType.UNARY, self.lock),
+            Method(service + "Unlock", RpcType.UNARY, self.unlock),
         ]
 
     def lock(self, call: Call, data: bytes) -> None:

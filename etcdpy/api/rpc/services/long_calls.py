@@ -15,7 +15,7 @@ from typing import Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import GATEWAY_MARK, LOGIN_ENDED, token_of
-from etcdpy.api.rpc.grpc.router import CHECKED_STREAMS_MAX, ENDED_STREAMS_MAX, Kind, Method
+from etcdpy.api.rpc.grpc.router import CHECKED_STREAMS_MAX, ENDED_STREAMS_MAX, Method, RpcType
 from etcdpy.state.auth import Login
 from etcdpy.state.auth.errors import InvalidAuthToken
 lazy from etcdpy.api.rpc.grpc.call import Call
@@ -40,7 +40,9 @@ class LongCalls:
 
     def track(self, method: Method) -> Method:
         """Return the method, with a handler that registers its calls if they can be long."""
-        if method.path.startswith(_UNTRACKED) or (method.kind is Kind.UNARY and method.path not in _WAITING):
+        if method.path.startswith(_UNTRACKED) or (
+            method.kind is RpcType.UNARY and method.path not in _WAITING
+        ):
             return method
         return replace(method, handler=partial(self._start, method.handler))
 

@@ -8,7 +8,7 @@ from typing import Final
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_admin, check_user
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.api.rpc.grpc.router import Method, OnLearner, RpcType
 from etcdpy.api.rpc.services.base import Service, run_read
 from etcdpy.proto.rpc_pb2 import (
     AlarmRequest,
@@ -50,16 +50,16 @@ class Maintenance(Service):
     def methods(self) -> list[Method]:
         service = "/etcdserverpb.Maintenance/"
         return [
-            Method(service + "Alarm", Kind.UNARY, self.alarm, while_damaged=True),
-            Method(service + "Status", Kind.UNARY, self.status, OnLearner.ALWAYS, while_damaged=True),
-            Method(service + "Defragment", Kind.UNARY, self.defragment),
-            Method(service + "Hash", Kind.UNARY, self.hash),
+            Method(service + "Alarm", RpcType.UNARY, self.alarm, while_damaged=True),
+            Method(service + "Status", RpcType.UNARY, self.status, OnLearner.ALWAYS, while_damaged=True),
+            Method(service + "Defragment", RpcType.UNARY, self.defragment),
+            Method(service + "Hash", RpcType.UNARY, self.hash),
             # An outvoted member gives its hash, so that the operator can compare. A damaged one gives none.
-            Method(service + "HashKV", Kind.UNARY, self.hash_kv, while_damaged=True),
-            Method(service + "Snapshot", Kind.SERVER_STREAM, self.snapshot, OnLearner.ALWAYS),
-            Method("/etcdpy.Learner/CatchUp", Kind.UNARY, self.catch_up, OnLearner.ALWAYS),
-            Method(service + "MoveLeader", Kind.UNARY, self.move_leader, while_damaged=True),
-            Method(service + "Downgrade", Kind.UNARY, self.downgrade),
+            Method(service + "HashKV", RpcType.UNARY, self.hash_kv, while_damaged=True),
+            Method(service + "Snapshot", RpcType.SERVER_STREAM, self.snapshot, OnLearner.ALWAYS),
+            Method("/etcdpy.Learner/CatchUp", RpcType.UNARY, self.catch_up, OnLearner.ALWAYS),
+            Method(service + "MoveLeader", RpcType.UNARY, self.move_leader, while_damaged=True),
+            Method(service + "Downgrade", RpcType.UNARY, self.downgrade),
         ]
 
     def alarm(self, call: Call, data: bytes) -> None:

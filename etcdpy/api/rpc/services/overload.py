@@ -1,7 +1,7 @@
 """The Overload service (etcdpy.Overload), an etcdpy extension that lists throttled clients."""
 
 from etcdpy.api.rpc.grpc.permissions import check_admin
-from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.api.rpc.grpc.router import Method, OnLearner, RpcType
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.proto.overload_pb2 import SlowedClientsResponse
 lazy from etcdpy.api.rpc.grpc.call import Call
@@ -12,7 +12,7 @@ class Overload(Service):
 
     def methods(self) -> list[Method]:
         path = "/etcdpy.Overload/SlowedClients"
-        return [Method(path, Kind.UNARY, self.slowed_clients, OnLearner.ALWAYS, while_damaged=True)]
+        return [Method(path, RpcType.UNARY, self.slowed_clients, OnLearner.ALWAYS, while_damaged=True)]
 
     def slowed_clients(self, call: Call, data: bytes) -> None:
         """Respond with the throttled clients that the port found in its last periodic check."""

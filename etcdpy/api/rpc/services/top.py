@@ -10,7 +10,7 @@ from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import auth_info, check_admin
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.request_keys import Prefixes
-from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.api.rpc.grpc.router import Method, OnLearner, RpcType
 from etcdpy.api.rpc.grpc.traffic import Traffic
 from etcdpy.api.rpc.grpc.traffic_tables import Tables
 from etcdpy.proto.load import REPORTED_ROWS_MAX, SUMS, TABLES, TOP, check_request
@@ -45,7 +45,7 @@ class Top:
         self.running = 0
 
     def methods(self) -> list[Method]:
-        return [Method(TOP, Kind.UNARY, self.count, OnLearner.ALWAYS, while_damaged=True)]
+        return [Method(TOP, RpcType.UNARY, self.count, OnLearner.ALWAYS, while_damaged=True)]
 
     def count(self, call: Call, data: bytes) -> None:
         """Count for the requested time, and respond with the heaviest rows."""

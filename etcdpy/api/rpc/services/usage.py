@@ -3,7 +3,7 @@
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_read, user_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.api.rpc.grpc.router import Method, OnLearner, RpcType
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.foundation.key_prefixes import prefix_end
 from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest, UsageResponse
@@ -19,7 +19,7 @@ class Usage(Service):
     """Scans this member's store. A scan works without a quorum and while alarms are active."""
 
     def methods(self) -> list[Method]:
-        return [Method("/etcdpy.Usage/Scan", Kind.SERVER_STREAM, self.scan, OnLearner.ALWAYS)]
+        return [Method("/etcdpy.Usage/Scan", RpcType.SERVER_STREAM, self.scan, OnLearner.ALWAYS)]
 
     def scan(self, call: Call, data: bytes) -> None:
         """Run a scan. Stream progress updates, followed by the report."""

@@ -22,7 +22,7 @@ from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method
+from etcdpy.api.rpc.grpc.router import Method, RpcType
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, encode_user_label, pack
 from etcdpy.api.rpc.services.watch_rights import STEP_WATCHERS_MAX, RightsChecks, StreamRights
@@ -82,7 +82,7 @@ class Watch(Service):
         self.streams = self._checks.streams
 
     def methods(self) -> list[Method]:
-        return [Method("/etcdserverpb.Watch/Watch", Kind.BIDI_STREAM, self.watch)]
+        return [Method("/etcdserverpb.Watch/Watch", RpcType.BIDI_STREAM, self.watch)]
 
     def watch(self, call: Call, data: bytes) -> None:
         """Serve one stream of watches."""

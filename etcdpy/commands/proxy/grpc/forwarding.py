@@ -15,7 +15,7 @@ from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method
+from etcdpy.api.rpc.grpc.router import Method, RpcType
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.proxy.grpc.cluster import ClusterClient, rpc_error
@@ -59,12 +59,12 @@ class Forwarding:
         """Yield the methods for the router."""
         for rpc in vars(rpcs).values():
             if rpc is rpcs.RANGE:
-                yield Method(rpc.path, Kind.UNARY, self._range)
+                yield Method(rpc.path, RpcType.UNARY, self._range)
             elif isinstance(rpc, rpcs.UnaryRpc):
-                yield Method(rpc.path, Kind.UNARY, partial(self._forward, rpc), writes=rpc in WRITES)
+                yield Method(rpc.path, RpcType.UNARY, partial(self._forward, rpc), writes=rpc in WRITES)
             elif isinstance(rpc, rpcs.ServerStreamRpc):
-                yield Method(rpc.path, Kind.SERVER_STREAM, partial(self._forward_stream, rpc))
-        yield Method(rpcs.LEASE_KEEP_ALIVE.path, Kind.BIDI_STREAM, Renewals(self._cluster).keep_alive)
+                yield Method(rpc.path, RpcType.SERVER_STREAM, partial(self._forward_stream, rpc))
+        yield Method(rpcs.LEASE_KEEP_ALIVE.path, RpcType.BIDI_STREAM, Renewals(self._cluster).keep_alive)
 
     def run(
         self, call: Call, coroutine: Coroutine[Any, Any, None], on_end: Callable[[], None] | None = None

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.grpc.router import Method, Router, RpcType
 from etcdpy.api.rpc.http.access import HttpAccess
 from etcdpy.api.rpc.http.debug import pprof_routes
 from etcdpy.api.rpc.http.gateway import Gateway
@@ -153,7 +153,7 @@ class Proxy:
                 yield Method(method.path, method.kind, partial(self._list_members, registration))
             else:
                 yield method
-        yield Method(rpcs.WATCH.path, Kind.BIDI_STREAM, self._watch)
+        yield Method(rpcs.WATCH.path, RpcType.BIDI_STREAM, self._watch)
 
     def _logged(self, method: Method) -> Method:
         def handle(call: Call, data: bytes) -> None:

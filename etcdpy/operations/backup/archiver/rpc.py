@@ -5,7 +5,7 @@ from functools import partial
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import check_admin
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.api.rpc.grpc.router import Method, OnLearner, RpcType
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.proto.backup_pb2 import MakeBaseRequest, MakeBaseResponse
 lazy from etcdpy.api.rpc.grpc.call import Call
@@ -23,7 +23,7 @@ def backup_methods(member: MemberView, archiver: Archiver) -> list[Method]:
             check_admin(member, call)
         archiver.make_base(partial(_respond, call))
 
-    return [Method("/etcdpy.Backup/MakeBase", Kind.UNARY, make_base, OnLearner.ALWAYS)]
+    return [Method("/etcdpy.Backup/MakeBase", RpcType.UNARY, make_base, OnLearner.ALWAYS)]
 
 
 def _respond(call: Call, base: BaseManifest | BackupError) -> None:
