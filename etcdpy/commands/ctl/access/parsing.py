@@ -14,8 +14,8 @@ from etcdpy.commands.ctl.files.key_file import syntax_of, syntax_of_dump
 from etcdpy.commands.ctl.files.output import as_text
 from etcdpy.commands.ctl.files.source import file_errors, read_source
 from etcdpy.commands.ctl.files.tokens import (
-    Kind,
     Token,
+    TokenKind,
     base64_bytes,
     is_null,
     map_entries,
@@ -150,7 +150,7 @@ class AccessFile:
             raise FileError(start.line, "a user needs the field roles; write roles: [] for none")
 
     def _read_bytes(self, name: str, start: Token) -> bytes:
-        if start.kind is not Kind.MAP:
+        if start.kind is not TokenKind.MAP:
             return _text(name, start).encode()
         found = [value for _, value in self._entries(start, name, ("base64",)) if _text("base64", value)]
         if not found:
@@ -160,7 +160,7 @@ class AccessFile:
     def _entries(self, start: Token, what: str, known: Collection[str] = ()) -> Iterator[tuple[str, Token]]:
         """Yield the names of a map, each with the first token of its value."""
         expected = f"the fields {', '.join(known)}" if known else "names, or {} for none"
-        if start.kind is not Kind.MAP:
+        if start.kind is not TokenKind.MAP:
             raise FileError(start.line, f"{what} must be a map with {expected}")
         seen = set()
         for token, value in map_entries(self._tokens):
@@ -176,11 +176,11 @@ class AccessFile:
 
     def _items(self, start: Token, what: str) -> Iterator[Token]:
         """Yield the first token of each item of a list."""
-        if start.kind is not Kind.LIST:
+        if start.kind is not TokenKind.LIST:
             raise FileError(
                 start.line, f"{what} must be a list; begin each with a dash, or write [] for none"
             )
-        while (item := next(self._tokens)).kind is not Kind.END:
+        while (item := next(self._tokens)).kind is not TokenKind.END:
             yield item
 
 
@@ -204,7 +204,7 @@ def _read_password(field: str, text: str, folder: str) -> str:
 
 def _text(what: str, token: Token) -> str:
     # A value that a template has not filled in must not become the prefix of all keys.
-    if token.kind is not Kind.TEXT or is_null(token):
+    if token.kind is not TokenKind.TEXT or is_null(token):
         raise FileError(token.line, f"{what} needs text; put it in quotes if it is empty or special in YAML")
     return token_bytes(token).decode()
 

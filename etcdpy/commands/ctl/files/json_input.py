@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, NULL_PROBLEM, Kind, Token
+from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, NULL_PROBLEM, Token, TokenKind
 from etcdpy.foundation.text_input import FileError
 
 _SPACE: Final = re.compile(r"[ \t\n]*")
@@ -74,12 +74,12 @@ class _Scanner:
             yield from self._list()
         elif literal := _LITERAL.match(self._text, self._position):
             self._position = literal.end()
-            yield Token(Kind.TEXT, self.line, literal[0], is_unquoted=True)
+            yield Token(TokenKind.TEXT, self.line, literal[0], is_unquoted=True)
         elif self._text.startswith("null", self._position):
             if not self._allows_null:
                 raise FileError(self.line, NULL_PROBLEM)
             self._position += len("null")
-            yield Token(Kind.NULL, self.line)
+            yield Token(TokenKind.NULL, self.line)
         elif self._text.startswith(("NaN", "Infinity", "-Infinity"), self._position):
             raise FileError(self.line, "invalid JSON: it has no NaN or Infinity; put the value in quotes")
         else:
@@ -87,7 +87,7 @@ class _Scanner:
 
     def _object(self) -> Iterator[Token]:
         self._take("{")
-        yield Token(Kind.MAP, self.line)
+        yield Token(TokenKind.MAP, self.line)
         is_open = not self._take("}")
         while is_open:
             if self.peek() == "}":
@@ -103,13 +103,13 @@ class _Scanner:
                 raise self._error("a comma or }")
             if is_open and self._allows_comments:
                 is_open = not self._take("}")
-        yield Token(Kind.END, self.line)
+        yield Token(TokenKind.END, self.line)
 
     def _list(self) -> Iterator[Token]:
         if not self._allows_lists:
             raise FileError(self.line, LIST_PROBLEM)
         self._take("[")
-        yield Token(Kind.LIST, self.line)
+        yield Token(TokenKind.LIST, self.line)
         is_open = not self._take("]")
         while is_open:
             if self.peek() == "]":
@@ -120,7 +120,7 @@ class _Scanner:
                 raise self._error("a comma or ]")
             if is_open and self._allows_comments:
                 is_open = not self._take("]")
-        yield Token(Kind.END, self.line)
+        yield Token(TokenKind.END, self.line)
 
     def _string(self) -> Token:
         try:
@@ -128,7 +128,7 @@ class _Scanner:
         except json.JSONDecodeError as error:
             problem = error.msg.removesuffix(" at").removesuffix(" starting").lower()
             raise FileError(error.lineno, f"invalid JSON: {problem}") from None
-        return Token(Kind.TEXT, self.line, text)
+        return Token(TokenKind.TEXT, self.line, text)
 
     def _take(self, letter: str) -> bool:
         is_next = self.peek() == letter

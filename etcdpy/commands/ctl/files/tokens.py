@@ -15,7 +15,7 @@ NULL_PROBLEM: Final = 'null is not a value; write "" or "null", or remove the ke
 LIST_PROBLEM: Final = "lists are not supported; put the value in quotes to store it as text"
 
 
-class Kind(Enum):
+class TokenKind(Enum):
     """The kind of a token. Between `MAP` and `END`, names and values alternate."""
 
     MAP = auto()
@@ -29,7 +29,7 @@ class Kind(Enum):
     ALIAS = auto()
 
 
-BRANCHES: Final = (Kind.MAP, Kind.LIST)
+BRANCHES: Final = (TokenKind.MAP, TokenKind.LIST)
 
 
 class Token(NamedTuple):
@@ -40,7 +40,7 @@ class Token(NamedTuple):
         anchor: the YAML anchor that the token defines, or that an alias refers to.
     """
 
-    kind: Kind
+    kind: TokenKind
     line: int
     text: str = ""
     is_unquoted: bool = False
@@ -50,15 +50,15 @@ class Token(NamedTuple):
 
 def is_null(token: Token) -> bool:
     """Return whether a value is JSON's null, or YAML's `null`, `~` or nothing."""
-    return token.kind in (Kind.NULL, Kind.NOTHING) or (token.is_unquoted and token.text in _NULLS)
+    return token.kind in (TokenKind.NULL, TokenKind.NOTHING) or (token.is_unquoted and token.text in _NULLS)
 
 
 def map_entries(tokens: Iterator[Token]) -> Iterator[tuple[Token, Token]]:
     """Yield each name of the open map with the first token of its value."""
-    while (name := next(tokens)).kind is not Kind.END:
-        if name.kind is Kind.ALIAS:
+    while (name := next(tokens)).kind is not TokenKind.END:
+        if name.kind is TokenKind.ALIAS:
             raise FileError(name.line, "an alias cannot be a name; write the name, in quotes if it has a *")
-        if name.kind is not Kind.TEXT:
+        if name.kind is not TokenKind.TEXT:
             raise FileError(name.line, "a name must be text; put it in quotes")
         yield name, next(tokens)
 

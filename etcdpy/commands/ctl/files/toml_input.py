@@ -5,7 +5,7 @@ import tomllib
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.files.tokens import Kind, Token
+from etcdpy.commands.ctl.files.tokens import Token, TokenKind
 from etcdpy.foundation.text_input import FileError, line_at
 from etcdpy.foundation.yaml_events import DEPTH_PROBLEM, LEVELS_MAX
 
@@ -69,20 +69,20 @@ def _load(text: str) -> dict[str, object]:
 
 def _tokens(value: object) -> Iterator[Token]:
     if isinstance(value, dict):
-        yield Token(Kind.MAP, 0)
+        yield Token(TokenKind.MAP, 0)
         for name, child in value.items():
-            yield Token(Kind.TEXT, 0, name)
+            yield Token(TokenKind.TEXT, 0, name)
             yield from _tokens(child)
-        yield Token(Kind.END, 0)
+        yield Token(TokenKind.END, 0)
     elif isinstance(value, list):
-        yield Token(Kind.LIST, 0)
+        yield Token(TokenKind.LIST, 0)
         for child in value:
             yield from _tokens(child)
-        yield Token(Kind.END, 0)
+        yield Token(TokenKind.END, 0)
     elif isinstance(value, Token):
         yield value
     elif isinstance(value, str):
-        yield Token(Kind.TEXT, 0, value)
+        yield Token(TokenKind.TEXT, 0, value)
     else:
         assert isinstance(value, int), type(value)
         try:
@@ -92,7 +92,7 @@ def _tokens(value: object) -> Iterator[Token]:
 
 
 def _literal(text: str) -> Token:
-    return Token(Kind.TEXT, 0, text.replace("_", ""), is_unquoted=True)
+    return Token(TokenKind.TEXT, 0, text.replace("_", ""), is_unquoted=True)
 
 
 def _long_integer_error() -> FileError:

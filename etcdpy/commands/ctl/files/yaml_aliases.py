@@ -6,7 +6,7 @@ PyYAML's composer is not used, because it holds the whole document in memory, an
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.files.tokens import BRANCHES, Kind, Token, map_entries, quote_name, token_bytes
+from etcdpy.commands.ctl.files.tokens import BRANCHES, Token, TokenKind, map_entries, quote_name, token_bytes
 from etcdpy.foundation.text_input import FileError
 
 # Maximum number of tokens that anchors, aliases and merges may store or repeat. Nine lines with ten aliases
@@ -51,7 +51,7 @@ class _Expander:
         return iter(self._collect(start)) if start.anchor else self._content(start)
 
     def _collect(self, start: Token) -> list[Token]:
-        if start.kind is Kind.ALIAS:
+        if start.kind is TokenKind.ALIAS:
             return self._copy(start)
         if start.anchor:
             self._anchors[start.anchor] = None
@@ -59,7 +59,7 @@ class _Expander:
         self._count(start, tokens)
         if start.anchor and self._anchors[start.anchor] is None:  # a later anchor of this name has precedence
             self._anchors[start.anchor] = tokens
-            if start.kind is Kind.NOTHING:
+            if start.kind is TokenKind.NOTHING:
                 self.unused_anchor_lines[start.anchor] = start.line
         return tokens
 
@@ -79,13 +79,13 @@ class _Expander:
 
     def _content(self, start: Token) -> Iterator[Token]:
         yield start
-        if start.kind is Kind.MAP:
+        if start.kind is TokenKind.MAP:
             yield from self._entries(start)
-        elif start.kind is Kind.LIST:
-            while (child := next(self._tokens)).kind is not Kind.END:
+        elif start.kind is TokenKind.LIST:
+            while (child := next(self._tokens)).kind is not TokenKind.END:
                 yield from self.expand(child)
         if start.kind in BRANCHES:
-            yield Token(Kind.END, start.line)
+            yield Token(TokenKind.END, start.line)
 
     def _entries(self, opening: Token) -> Iterator[Token]:
         """Yield the entries of the open map. Merged ones come last, because the map's own override them."""
@@ -98,7 +98,7 @@ class _Expander:
                 yield from self.expand(name)
                 yield from self.expand(value)
                 # After a merge, nothing shows whether an entry was written in braces.
-                if opening.has_braces and value.kind is Kind.NOTHING:
+                if opening.has_braces and value.kind is TokenKind.NOTHING:
                     raise FileError(name.line, _NAME_WITHOUT_VALUE)
             elif merged:
                 raise FileError(name.line, "duplicate key <<; merge several maps with <<: [*first, *second]")
@@ -112,9 +112,9 @@ class _Expander:
 def _merge(tokens: Iterator[Token], names: set[str], line: int) -> Iterator[Token]:
     """Yield the entries of a map, or of a list of maps, that `names` and the earlier maps lack."""
     for start in tokens:
-        if start.kind is Kind.MAP:
+        if start.kind is TokenKind.MAP:
             yield from _new_entries(tokens, names)
-        elif start.kind not in (Kind.LIST, Kind.END):
+        elif start.kind not in (TokenKind.LIST, TokenKind.END):
             raise FileError(line, _MERGE_PROBLEM)
 
 
@@ -137,5 +137,5 @@ def _whole_node(tokens: Iterator[Token], start: Token) -> list[Token]:
     while depth:
         token = next(tokens)
         node.append(token)
-        depth += (token.kind in BRANCHES) - (token.kind is Kind.END)
+        depth += (token.kind in BRANCHES) - (token.kind is TokenKind.END)
     return node

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import yaml
 
-from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, Kind, Token
+from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, Token, TokenKind
 from etcdpy.foundation.text_input import FileError, line_at
 from etcdpy.foundation.yaml_events import YamlError, read_events
 
@@ -50,12 +50,12 @@ def _convert_events(text: str, is_tree: bool, document: int) -> Iterator[Token]:
             raise FileError(line, f"a second document begins here; {advice}")
         if number != (document or 1):
             continue
-        token = _node_token(event, line) if isinstance(event, yaml.NodeEvent) else Token(Kind.END, line)
+        token = _node_token(event, line) if isinstance(event, yaml.NodeEvent) else Token(TokenKind.END, line)
         if token.anchor and not is_tree:
             raise FileError(line, "anchors and aliases " + _QUOTE_IT.format("& or *"))
-        if token.kind is Kind.NOTHING and line in suspect_lines:
+        if token.kind is TokenKind.NOTHING and line in suspect_lines:
             raise FileError(line, 'the value is read as a comment; put it in quotes, or write ""')
-        if token.kind is Kind.LIST and not is_tree:
+        if token.kind is TokenKind.LIST and not is_tree:
             raise FileError(line, LIST_PROBLEM)
         yield token
     if number < document:
@@ -78,15 +78,15 @@ def _numbered_events(text: str) -> Iterator[tuple[int, Any]]:
 def _node_token(event: Any, line: int) -> Token:
     anchor = event.anchor or ""
     if isinstance(event, yaml.AliasEvent):
-        return Token(Kind.ALIAS, line, anchor=anchor)
+        return Token(TokenKind.ALIAS, line, anchor=anchor)
     if event.tag is not None:
         raise FileError(line, "tags " + _QUOTE_IT.format("!"))
     if isinstance(event, yaml.ScalarEvent):
-        kind = Kind.TEXT if event.value or event.style else Kind.NOTHING
+        kind = TokenKind.TEXT if event.value or event.style else TokenKind.NOTHING
         return Token(kind, line, event.value, not event.style, anchor=anchor)
     if isinstance(event, yaml.SequenceStartEvent):
-        return Token(Kind.LIST, line, anchor=anchor)
-    return Token(Kind.MAP, line, has_braces=bool(event.flow_style), anchor=anchor)
+        return Token(TokenKind.LIST, line, anchor=anchor)
+    return Token(TokenKind.MAP, line, has_braces=bool(event.flow_style), anchor=anchor)
 
 
 def _lines_with_comment_as_value(text: str) -> Iterator[int]:

@@ -96,7 +96,7 @@ class PendingDeletions:
         return list(self._registry.read_all(kinds.CRDS))
 
     @cached_property
-    def _kinds(self) -> list[kinds.Kind]:
+    def _kinds(self) -> list[kinds.ObjectKind]:
         return [*kinds.BUILT_IN.values(), *(custom_kind(crd, "") for crd in self._crds)]
 
     def _loses_owner(self, owner: Owner, namespace: str) -> bool:

@@ -60,7 +60,7 @@ _RESOURCES: Final = {
 _VERSION: Final = re.compile(r"^v\d+((alpha|beta)\d+)?(\.|$)")
 
 
-class Kind(NamedTuple):
+class ObjectKind(NamedTuple):
     """A built-in kind, or that of a CRD. `words` are its lower-case names on a command line."""
 
     name: str
@@ -70,14 +70,14 @@ class Kind(NamedTuple):
     words: tuple[str, ...]
 
 
-def find_kinds(text: str, kinds: Iterable[Kind]) -> list[Kind]:
+def find_kinds(text: str, kinds: Iterable[ObjectKind]) -> list[ObjectKind]:
     """Return the kinds that `NAME`, `NAME.GROUP` or `NAME.VERSION.GROUP` can mean."""
     word, dot, group = text.lower().partition(".")
     groups = group, _VERSION.sub("", group)
     return [kind for kind in kinds if word in kind.words and (not dot or kind.group in groups)]
 
 
-def _built_in(group: str, entry: str) -> Kind:
+def _built_in(group: str, entry: str) -> ObjectKind:
     name, *short_names = entry.removeprefix("*").split(":")
     singular = name.lower()
     if singular.endswith("s"):
@@ -85,7 +85,7 @@ def _built_in(group: str, entry: str) -> Kind:
     else:
         plural = f"{singular[:-1]}ies" if singular.endswith("y") else f"{singular}s"
     words = (singular, plural, *short_names)
-    return Kind(name, group, _RESOURCES.get(plural, plural), not entry.startswith("*"), words)
+    return ObjectKind(name, group, _RESOURCES.get(plural, plural), not entry.startswith("*"), words)
 
 
 # By resource.

@@ -7,8 +7,8 @@ from etcdpy.commands.ctl.files.formats.content import KeyFile
 from etcdpy.commands.ctl.files.json_input import json_tokens
 from etcdpy.commands.ctl.files.tokens import (
     NULL_PROBLEM,
-    Kind,
     Token,
+    TokenKind,
     base64_bytes,
     is_null,
     map_entries,
@@ -58,9 +58,9 @@ class _Parser:
     def parse(self) -> KeyFile:
         """Consume all tokens. Raises FileError."""
         root = next(self._tokens, None)
-        if root is None or root.kind is Kind.NOTHING:
+        if root is None or root.kind is TokenKind.NOTHING:
             raise FileError(1, "the file is empty; it needs the fields prefix and keys")
-        if root.kind is not Kind.MAP:
+        if root.kind is not TokenKind.MAP:
             raise FileError(root.line, f"expected the fields prefix and keys; {syntax_hint(root.text)}")
         seen: set[str] = set()
         for name, value in map_entries(self._tokens):
@@ -72,7 +72,7 @@ class _Parser:
             seen.add(name.text)
             if name.text != "prefix":
                 self._read_keys(name.text, value)
-            elif value.kind is Kind.NOTHING:  # probably a variable that a template has not filled in
+            elif value.kind is TokenKind.NOTHING:  # probably a variable that a template has not filled in
                 raise FileError(name.line, 'the prefix is missing; write "" for an empty one')
             else:
                 self._file.prefix = self._read_value(value)
@@ -82,9 +82,9 @@ class _Parser:
         return self._file
 
     def _read_keys(self, field: str, start: Token) -> None:
-        if start.kind is Kind.NOTHING:
+        if start.kind is TokenKind.NOTHING:
             return
-        if start.kind is not Kind.MAP:
+        if start.kind is not TokenKind.MAP:
             raise FileError(start.line, f"{field} must be a map; {syntax_hint(start.text)}")
         for token, value in map_entries(self._tokens):
             name = token_bytes(token) if field == "keys" else base64_bytes(token)
@@ -92,13 +92,15 @@ class _Parser:
             self._show_line(token.line)
 
     def _read_value(self, start: Token) -> bytes:
-        if is_null(start) and start.kind is not Kind.NOTHING:  # in this format, `name:` is an empty value
+        if (
+            is_null(start) and start.kind is not TokenKind.NOTHING
+        ):  # in this format, `name:` is an empty value
             raise FileError(start.line, NULL_PROBLEM)
-        if start.kind is not Kind.MAP:
+        if start.kind is not TokenKind.MAP:
             return token_bytes(start)
         name = next(self._tokens)
         if name.text == "base64":
             encoded = next(self._tokens)
-            if encoded.kind is not Kind.MAP and next(self._tokens).kind is Kind.END:
+            if encoded.kind is not TokenKind.MAP and next(self._tokens).kind is TokenKind.END:
                 return base64_bytes(encoded)
         raise FileError(start.line, _NESTED)

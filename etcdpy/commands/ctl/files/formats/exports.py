@@ -6,7 +6,14 @@ from typing import Final
 from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.files.formats.content import KeyFile
 from etcdpy.commands.ctl.files.json_input import json_tokens
-from etcdpy.commands.ctl.files.tokens import Kind, Token, base64_bytes, map_entries, quote_name, token_bytes
+from etcdpy.commands.ctl.files.tokens import (
+    Token,
+    TokenKind,
+    base64_bytes,
+    map_entries,
+    quote_name,
+    token_bytes,
+)
 from etcdpy.foundation.text_input import FileError
 
 # Other fields are refused, because a misspelled `value` would otherwise store an empty one.
@@ -88,9 +95,9 @@ def _check_has_value(file: KeyFile, advice: str) -> None:
 
 def _pairs(tokens: Iterator[Token], start: Token, known: tuple[str, ...]) -> Iterator[dict[str, Token]]:
     """Yield the objects of the list that begins with `start`. Each has a key."""
-    if start.kind is not Kind.LIST:
+    if start.kind is not TokenKind.LIST:
         raise FileError(start.line, "expected a list of keys")
-    while (item := next(tokens)).kind is not Kind.END:
+    while (item := next(tokens)).kind is not TokenKind.END:
         pair = _record(tokens, item, known)
         if "key" not in pair or not pair["key"].text:
             raise FileError(item.line, "the field key is missing or empty")
@@ -103,7 +110,7 @@ def _record(tokens: Iterator[Token], start: Token, known: tuple[str, ...]) -> di
 
 def _fields(tokens: Iterator[Token], start: Token, known: tuple[str, ...]) -> Iterator[tuple[str, Token]]:
     """Yield each field of the object that begins with `start`, with the first token of its value."""
-    if start.kind is not Kind.MAP:
+    if start.kind is not TokenKind.MAP:
         raise FileError(start.line, f"expected an object with the fields {', '.join(known)}")
     seen: set[str] = set()
     for name, value in map_entries(tokens):
@@ -117,7 +124,7 @@ def _fields(tokens: Iterator[Token], start: Token, known: tuple[str, ...]) -> It
 
 
 def _scalar(field: str, token: Token) -> Token:
-    if token.kind in (Kind.MAP, Kind.LIST):
+    if token.kind in (TokenKind.MAP, TokenKind.LIST):
         raise FileError(token.line, f"the field {field} cannot be a nested object or list")
     if token.is_unquoted and field in ("key", "value"):  # 5432 and true are valid base64
         raise FileError(token.line, f"the field {field} must be a string")

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from etcdpy.commands.ctl.files.formats.tree import Node, nested_tokens, read_nested
-from etcdpy.commands.ctl.files.tokens import Kind, Token, is_null, quote_name, token_bytes
+from etcdpy.commands.ctl.files.tokens import Token, TokenKind, is_null, quote_name, token_bytes
 from etcdpy.foundation.text_input import FileError, line_at
 lazy from etcdpy.commands.ctl.files.formats.content import KeyFile
 
@@ -72,13 +72,13 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
                 ignored.append(node.name)
             continue
         _check_node(node, folded_names)
-        if node.start.kind is Kind.LIST:
+        if node.start.kind is TokenKind.LIST:
             file.lists.add(node.name + b"/")
         if is_null(node.start):  # a map with only nulls is empty, and can still be a switch
             ignored.append(node.name)
             continue
         empty.pop(node.folder, None)
-        if node.start.kind is not Kind.TEXT:
+        if node.start.kind is not TokenKind.TEXT:
             empty[node.name + b"/"] = node
             continue
         file.add(node.line, node.name, _value(node.start))
@@ -98,11 +98,11 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
 
 def _check_node(node: Node, folded_names: set[bytes]) -> None:
     own_name = node.name.removeprefix(node.folder)
-    if node.is_item and (node.start.kind is Kind.LIST or is_null(node.start)):
+    if node.is_item and (node.start.kind is TokenKind.LIST or is_null(node.start)):
         problem = "an item cannot be null or a list"
     elif node.is_item and "," in node.start.text:
         problem = "it would split this item at its comma; write several items, or avoid the comma"
-    elif node.is_item and node.start.kind is Kind.TEXT and not node.start.text:
+    elif node.is_item and node.start.kind is TokenKind.TEXT and not node.start.text:
         problem = "an item cannot be empty"
     elif not node.is_item and (not own_name or own_name.isdigit() or b"/" in own_name):
         problem = "a name cannot be empty, be a number, or contain /"
@@ -116,7 +116,7 @@ def _check_node(node: Node, folded_names: set[bytes]) -> None:
 
 def _empty_value(node: Node) -> bytes:
     """Return the value that stands for an empty map or list."""
-    if not node.is_item and (node.start.kind is Kind.LIST or _PLUGIN_SETTING.match(node.name)):
+    if not node.is_item and (node.start.kind is TokenKind.LIST or _PLUGIN_SETTING.match(node.name)):
         return b""
     if _SWITCH.fullmatch(node.name) and not node.is_item:
         return b"true"

@@ -8,8 +8,8 @@ from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, KeyFile, S
 from etcdpy.commands.ctl.files.json_input import json_tokens
 from etcdpy.commands.ctl.files.tokens import (
     BRANCHES,
-    Kind,
     Token,
+    TokenKind,
     is_null,
     map_entries,
     quote_name,
@@ -92,7 +92,7 @@ def read_nested(
         raise FileError(1, "the file is empty")
     if root.kind not in BRANCHES:
         raise FileError(root.line, f"expected names with values; {syntax_hint(root.text)}")
-    if root.kind is Kind.LIST:
+    if root.kind is TokenKind.LIST:
         file.lists.add(b"")
     add_keys(_within_limits(_walk(tokens, root, b"", 1, item_name), show_line), file)
     next(tokens, None)  # raises an error for whatever follows the root
@@ -105,7 +105,7 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
         line, folder, name, start, is_item = node
         if folder:
             keyless.pop(folder[:-1], None)
-        if start.kind is Kind.LIST:
+        if start.kind is TokenKind.LIST:
             file.lists.add(name + b"/")
         if start.kind in BRANCHES or is_null(start):
             keyless[name] = node
@@ -114,7 +114,7 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
         if is_item and name == folder + b"10":
             _check_not_traefik(node)
     for node in keyless.values():
-        if node.start.kind is Kind.MAP:
+        if node.start.kind is TokenKind.MAP:
             _check_not_traefik(node)
     file.empty_names.update(keyless)
     file.warn_about("empty maps, empty lists and null give no key", keyless)
@@ -143,7 +143,7 @@ def _walk(
     """Yield all that the open map or list contains, at any depth."""
     if level > LEVELS_MAX:
         raise FileError(opening.line, DEPTH_PROBLEM)
-    is_list = opening.kind is Kind.LIST
+    is_list = opening.kind is TokenKind.LIST
     for node in _items(tokens, folder, item_name) if is_list else _entries(tokens, folder):
         yield node
         if node.start.kind in BRANCHES:
@@ -152,7 +152,7 @@ def _walk(
 
 def _items(tokens: Iterator[Token], folder: bytes, item_name: Callable[[int], bytes]) -> Iterator[Node]:
     for index, start in enumerate(tokens):
-        if start.kind is Kind.END:
+        if start.kind is TokenKind.END:
             return
         if start.is_unquoted and _ENTRY_AS_ITEM.match(start.text):
             raise FileError(start.line, "an invisible character follows the colon; use a space")
