@@ -21,7 +21,7 @@ from etcdpy.commands.ctl.client import (
 )
 from etcdpy.commands.ctl.mirror_writer import MirrorWriter
 from etcdpy.commands.ctl.printer import write
-from etcdpy.commands.ctl.streams import ResumingWatch
+from etcdpy.commands.ctl.resuming_watch import ResumingWatch
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.proto import kv_pb2 as kv

@@ -17,8 +17,8 @@ from etcdpy.commands.commandline.parser import parse_flags
 from etcdpy.commands.ctl import flags, responses
 from etcdpy.commands.ctl.client import CommandClient, go_error_text, open_client
 from etcdpy.commands.ctl.printer import write
+from etcdpy.commands.ctl.resuming_watch import ResumingWatch
 from etcdpy.commands.ctl.standard_input import read_line
-from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.systems.process_groups import run_while
 from etcdpy.foundation.systems.processes import start_command

@@ -20,7 +20,7 @@ from etcdpy.commands.ctl.changes import steps, writer
 from etcdpy.commands.ctl.changes.history import History
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.commands.ctl.files import apply, key_file
-from etcdpy.commands.ctl.streams import RETRY_SECONDS
+from etcdpy.commands.ctl.resuming_watch import RETRY_SECONDS
 from tests.commands.ctl import file_scene
 from tests.commands.ctl.file_scene import OPERATIONS, REQUEST_BYTES, TWENTY, FileScene
 from tests.commands.ctl.odd_keys import odd_pairs

@@ -9,7 +9,7 @@ import pytest
 from etcdpy.client import op, prefix, rpcs
 from etcdpy.client.errors import TEXT_COMPACTED, Code, PermissionDenied
 from etcdpy.commands.commandline.parser import parse
-from etcdpy.commands.ctl import mirror, streams
+from etcdpy.commands.ctl import mirror, resuming_watch
 from etcdpy.commands.ctl.changes import limits
 from etcdpy.commands.ctl.changes.plan import Change, WriteKind
 from etcdpy.commands.ctl.client import CommandClient, open_client
@@ -109,8 +109,8 @@ def test_mirror_without_a_backlog_keeps_the_revisions_apart(copier, client, monk
 
 
 def test_backlog_is_bounded(copier, client, monkeypatch):
-    monkeypatch.setattr(streams, "BACKLOG_BYTES_MAX", 0)
-    watch = streams.ResumingWatch(copier._source, pb.WatchCreateRequest(key=b"k"))
+    monkeypatch.setattr(resuming_watch, "BACKLOG_BYTES_MAX", 0)
+    watch = resuming_watch.ResumingWatch(copier._source, pb.WatchCreateRequest(key=b"k"))
     eventually(lambda: all(state.was_created for state in list(watch._watches)))
     revisions = [client.put("k", "").header.revision for _ in range(20)]
     while revisions:

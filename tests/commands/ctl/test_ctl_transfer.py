@@ -18,7 +18,7 @@ from etcdpy.client.keys import prefix
 from etcdpy.commands.ctl.changes import steps, writer
 from etcdpy.commands.ctl.changes.report import ASKED_KEYS_MAX
 from etcdpy.commands.ctl.changes.revisions import revisions_text
-from etcdpy.commands.ctl.streams import RETRY_SECONDS
+from etcdpy.commands.ctl.resuming_watch import RETRY_SECONDS
 from etcdpy.commands.ctl.transfer import comparison
 from etcdpy.proto import rpc_pb2 as pb
 from tests.commands.ctl.file_scene import OPERATIONS, REQUEST_BYTES, FileScene, served  # noqa: F401

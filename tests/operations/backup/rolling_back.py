@@ -7,7 +7,7 @@ import signal
 
 from etcdpy.client import rpcs
 from etcdpy.client.keys import prefix
-from etcdpy.commands.ctl import streams
+from etcdpy.commands.ctl import resuming_watch
 from etcdpy.commands.ctl.changes import writer
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.commands.ctl.connection_log import write_causes
@@ -38,7 +38,7 @@ class PrefixScene:
         self.endpoint, self.client, self.root, self._capfd = endpoint, client, root.encode(), capfd
         self.on_write, self.handlers, self.errors = [], {}, ""
         monkeypatch.setattr(signal, "signal", self.handlers.__setitem__)
-        for module in (writer, streams):
+        for module in (writer, resuming_watch):
             monkeypatch.setattr(module, "RETRY_SECONDS", 0.01)
         # A member that the machine pauses for a second archives approximate times, which `--to-time` refuses.
         monkeypatch.setattr(TimelineCatalog, "_has_late_writes", lambda *_: False)

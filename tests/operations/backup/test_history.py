@@ -19,7 +19,7 @@ from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.history import cluster, past_events
 from etcdpy.commands.ctl.history.changes import NewestChanges
 from etcdpy.commands.ctl.main import run_command
-from etcdpy.commands.ctl.streams import ResumingWatch
+from etcdpy.commands.ctl.resuming_watch import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.histories import history, history_text, run_in_bash
 from tests.operations.backup.rolling_back import PATIENT, QUICK, PrefixScene

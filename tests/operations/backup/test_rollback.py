@@ -21,12 +21,12 @@ from etcdpy.client.settings import Settings
 from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl import client as ctl_client
-from etcdpy.commands.ctl import streams
+from etcdpy.commands.ctl import resuming_watch
 from etcdpy.commands.ctl.changes import plan_watch, steps, writer
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.main import ROOT
+from etcdpy.commands.ctl.resuming_watch import RETRY_SECONDS
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command
-from etcdpy.commands.ctl.streams import RETRY_SECONDS
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.rolling_back import PATIENT, QUICK, PrefixScene
 from tests.support.console import PASSWORD, enable_auth
@@ -317,9 +317,9 @@ def test_an_interrupted_run_continues_with_its_command(scene, cause):
 @pytest.mark.release
 def test_a_broken_watch_continues(scene, monkeypatch):
     then, change, expected = every_kind_of_change(scene)
-    opened, on_open = [], streams.ResumingWatch.on_open
+    opened, on_open = [], resuming_watch.ResumingWatch.on_open
     monkeypatch.setattr(
-        streams.ResumingWatch, "on_open", lambda watch: opened.append(watch) or on_open(watch)
+        resuming_watch.ResumingWatch, "on_open", lambda watch: opened.append(watch) or on_open(watch)
     )
 
     def break_watch(send):

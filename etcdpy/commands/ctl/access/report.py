@@ -6,8 +6,9 @@ from typing import Final
 
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.access.document import json_permission
-from etcdpy.commands.ctl.changes.report import cluster_fields, cluster_lines, count_text
+from etcdpy.commands.ctl.changes.report import cluster_fields, cluster_lines
 from etcdpy.commands.ctl.printer import write
+from etcdpy.commands.ctl.wording import count_text
 lazy from etcdpy.commands.ctl.access.accounts import Change
 lazy from etcdpy.commands.ctl.changes.problems import Problem
 lazy from etcdpy.commands.ctl.client import CommandClient

@@ -6,22 +6,12 @@ the variable is unset, and `/app/$NAME` into `/app/`. With `--yes`, nobody reads
 
 import re
 from collections.abc import Iterable
-from contextlib import suppress
-from functools import cached_property
 from typing import Final
 
-from etcdpy.client import rpcs
-from etcdpy.client.errors import PermissionDenied
 from etcdpy.commands.ctl.flags import ANY_PREFIX
-from etcdpy.commands.ctl.kube.kinds import BUILT_IN
-from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, KUBE_SYSTEM, Layout
-from etcdpy.commands.ctl.kube.objects import recognize
 from etcdpy.operations.invocation.errors import CommandError
-from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
-lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # A byte of a word: an ASCII letter or digit, or a part of any other character.
 _WORD: Final = re.compile(rb"[0-9A-Za-z\x80-\xff]")
@@ -71,28 +61,3 @@ def check_pruned_prefix(prefix: bytes, key: bytes, options: Options, *, shares_k
         f"{cause}, and --prune would delete keys such as {key_label(key)}; "
         f"check that no variable in the prefix is unset, or pass --{ANY_PREFIX.name}"
     )
-
-
-class KubernetesKeys:
-    """Recognizes the keys of Kubernetes. Other programs use the prefix /registry/ too."""
-
-    def __init__(self, client: CommandClient) -> None:
-        self._client = client
-        self._layout = Layout()
-
-    def refuse(self, pair: KeyValue) -> None:
-        """Raise CommandError for a key of Kubernetes. Raises EtcdError."""
-        place = self._layout.place(pair.key)
-        is_built_in = place is not None and place.resource in BUILT_IN
-        if is_built_in or recognize(pair) or (pair.key.startswith(DEFAULT_PREFIX) and self._has_kubernetes):
-            raise CommandError(
-                f"{key_label(pair.key)} belongs to Kubernetes, whose objects only its API server may move "
-                "or delete; use kubectl"
-            )
-
-    @cached_property
-    def _has_kubernetes(self) -> bool:
-        request = pb.RangeRequest(key=self._layout.key(KUBE_SYSTEM), count_only=True)
-        with suppress(PermissionDenied):
-            return self._client.try_call(rpcs.RANGE, request).count > 0
-        return False

@@ -163,3 +163,8 @@ def net_events(earlier: Iterable[KeyValue], later: Iterable[KeyValue]) -> Iterat
             yield Event(type=Event.DELETE, kv=KeyValue(key=key))
         elif old is None or old.mod_revision != new.mod_revision:
             yield Event(type=Event.PUT, kv=new)
+
+
+def content(pair: KeyValue | None) -> tuple[bytes, int] | None:
+    """Return a key's value and lease, or None if the key does not exist."""
+    return None if pair is None else (pair.value, pair.lease)

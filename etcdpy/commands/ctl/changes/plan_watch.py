@@ -18,7 +18,9 @@ from contextlib import closing
 from typing import Final, Self
 
 from etcdpy.client.errors import Code, DeadlineExceeded, EtcdError
-from etcdpy.commands.ctl.streams import ResumingWatch
+from etcdpy.commands.ctl.changes.history import net_events
+from etcdpy.commands.ctl.history.past_events import PastEvents
+from etcdpy.commands.ctl.resuming_watch import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event
 lazy from etcdpy.commands.ctl.changes.history import History
@@ -202,3 +204,18 @@ def _needs_fragments(plan: Plan) -> bool:
     of small keys, resuming it can need a `--command-timeout` of minutes.
     """
     return sum(size for size in plan.pending_sizes() if size >= SMALL_CHANGE_BYTES) > LARGE_CHANGES_BYTES_MAX
+
+
+def record_later_writes(history: History, plan: Plan, baseline: int, current: int) -> None:
+    """Record the writes between two revisions. `PlanWatch` might report them after the first transaction."""
+    selection = history.selection
+    events = PastEvents(history)
+    request = pb.WatchCreateRequest(key=selection.start, range_end=selection.end, start_revision=baseline + 1)
+    for event in events.read([request], current):
+        plan.record(event)
+    # The events may be incomplete, without an error. A server may have fallen silent before the last one, and
+    # a compaction at exactly the watch's first revision can drop that revision's deletions. Comparing the two
+    # states finds what is missing, or raises CompactedError if the baseline is gone.
+    if not (events.is_confirmed and history.has(baseline)):
+        for event in net_events(history.pairs(baseline), history.pairs(current)):
+            plan.record(event)

@@ -15,6 +15,7 @@ from etcdpy.commands.ctl.changes.revisions import revisions_text
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.flags import ANY_PREFIX
 from etcdpy.commands.ctl.printer import write
+from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.state.usage.labels import hex_label, key_label
@@ -268,8 +269,3 @@ def cluster_fields(client: CommandClient) -> dict[str, object]:
     """Return the JSON form of `cluster_lines`."""
     endpoints = list(map(hide_in_setting, client.settings.endpoints))
     return {"context": client.options.text("context") or None, "endpoints": endpoints}
-
-
-def count_text(count: int, noun: str) -> str:
-    """Return a number with a noun in the singular or the plural."""
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"

@@ -17,7 +17,7 @@ from etcdpy.client.errors import EtcdError, NoSpace, Unavailable
 from etcdpy.client.transport.retry import exceeds_limit
 from etcdpy.commands.ctl.changes.plan import Change, KeyState, Plan, WriteKind, transaction
 from etcdpy.commands.ctl.changes.plan_watch import Attempt, PlanWatch
-from etcdpy.commands.ctl.streams import RETRY_SECONDS
+from etcdpy.commands.ctl.resuming_watch import RETRY_SECONDS
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.proto import rpc_pb2 as pb
 

@@ -7,10 +7,9 @@ from functools import partial
 from typing import Final
 
 from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
-from etcdpy.commands.ctl.changes.foreign_keys import KubernetesKeys
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState
-from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
+from etcdpy.commands.ctl.changes.plan_watch import PlanWatch, record_later_writes
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
@@ -24,10 +23,11 @@ from etcdpy.commands.ctl.changes.steps import (
 )
 from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.commands.ctl.files.file_plan import FilePlan, FileTarget
-from etcdpy.commands.ctl.files.guards import check_guard_flags, find_objections, record_later_writes
+from etcdpy.commands.ctl.files.guards import check_guard_flags, find_objections
 from etcdpy.commands.ctl.files.prefixes import check_prune
 from etcdpy.commands.ctl.files.report import ApplyReport
 from etcdpy.commands.ctl.files.request import read_target
+from etcdpy.commands.ctl.kube.ownership import KubernetesKeys
 from etcdpy.commands.ctl.range_pages import shared_length
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress

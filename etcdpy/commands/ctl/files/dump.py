@@ -13,7 +13,6 @@ from typing import IO
 
 from etcdpy.commands.ctl.changes.foreign_keys import ends_inside_word
 from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX
 from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
 from etcdpy.commands.ctl.files.key_file import syntax_of
@@ -23,6 +22,7 @@ from etcdpy.commands.ctl.files.yaml_output import yaml_parts
 from etcdpy.commands.ctl.from_snapshot import open_prefix_reader
 from etcdpy.commands.ctl.scan import print_scan, temporary_file
 from etcdpy.commands.ctl.usage import ScanProgress
+from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.text_input import text_bytes

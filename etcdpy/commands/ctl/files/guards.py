@@ -8,13 +8,10 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from etcdpy.commands.ctl.changes.history import History, net_events
-from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
+from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.problems import Problem
-from etcdpy.commands.ctl.changes.report import count_text
-from etcdpy.commands.ctl.history.past_events import PastEvents
+from etcdpy.commands.ctl.wording import count_text
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
-from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.files.file_plan import FilePlan
 lazy from etcdpy.operations.invocation.options import Options
@@ -28,21 +25,6 @@ def check_guard_flags(options: Options) -> None:
         raise CommandError("--max-deletes must not be negative", EXIT_BAD_ARGUMENTS)
     if "unchanged-since" in options.given and options.number("unchanged-since") < 1:
         raise CommandError("--unchanged-since must be a revision, 1 or higher", EXIT_BAD_ARGUMENTS)
-
-
-def record_later_writes(history: History, plan: Plan, baseline: int, current: int) -> None:
-    """Record the writes between two revisions. `PlanWatch` might report them after the first transaction."""
-    selection = history.selection
-    events = PastEvents(history)
-    request = pb.WatchCreateRequest(key=selection.start, range_end=selection.end, start_revision=baseline + 1)
-    for event in events.read([request], current):
-        plan.record(event)
-    # The events may be incomplete, without an error. A server may have fallen silent before the last one, and
-    # a compaction at exactly the watch's first revision can drop that revision's deletions. Comparing the two
-    # states finds what is missing, or raises CompactedError if the baseline is gone.
-    if not (events.is_confirmed and history.has(baseline)):
-        for event in net_events(history.pairs(baseline), history.pairs(current)):
-            plan.record(event)
 
 
 def find_objections(plan: FilePlan, options: Options) -> Iterator[Problem]:

@@ -7,8 +7,8 @@ from typing import Final
 
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end, check_pruned_prefix, ends_inside_word
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
-from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.flags import ANY_PREFIX
+from etcdpy.commands.ctl.wording import count_text
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.files.file_plan import FilePlan

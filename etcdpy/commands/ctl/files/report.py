@@ -4,7 +4,8 @@ from collections.abc import Iterator, Mapping
 from typing import ClassVar
 
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
-from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
+from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport
+from etcdpy.commands.ctl.wording import count_text
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.changes.history import History

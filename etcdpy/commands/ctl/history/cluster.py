@@ -21,7 +21,7 @@ from etcdpy.client.transport.retry import is_stream_interrupted, is_token_refuse
 from etcdpy.commands.ctl.history.changes import Change, Findings, NewestChanges
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.range_pages import read_pages
-from etcdpy.commands.ctl.streams import RETRY_SECONDS
+from etcdpy.commands.ctl.resuming_watch import RETRY_SECONDS
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto import rpc_pb2 as pb

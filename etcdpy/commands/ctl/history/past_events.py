@@ -16,7 +16,7 @@ from etcdpy.client.errors import (
     DeadlineExceeded,
     PermissionDenied,
 )
-from etcdpy.commands.ctl.streams import ResumingWatch
+from etcdpy.commands.ctl.resuming_watch import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.version import BadVersion, Version
 lazy from etcdpy.commands.ctl.changes.history import History

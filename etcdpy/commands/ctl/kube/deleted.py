@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.commandline.table import columns_text
-from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.changes.suggestions import source_flags
 from etcdpy.commands.ctl.client import command_errors, open_quiet_client
 from etcdpy.commands.ctl.history.report import UNKNOWN, check_complete, format_time
@@ -21,6 +20,7 @@ from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.selection import is_bookkeeping, why_never_restored
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.rollback.request import check_problems
+from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.escaping import printable
 lazy from etcdpy.commands.ctl.history.changes import Findings
 lazy from etcdpy.operations.invocation.options import Options

@@ -272,3 +272,12 @@ def _follow(document: Document, path: tuple[Field, ...]) -> list[str]:
     if len(path) > 1:
         return [text for child in document.children(path[0]) for text in _follow(child, path[1:])]
     return [str(value) for value in (*document.texts(path[0]), document.number(path[0])) if value]
+
+
+def custom_kind(crd: KubeObject, namespace: str) -> kinds.ObjectKind:
+    """Return the kind that a CRD defines."""
+    plural, _, group = crd.place.name.partition(".")
+    words = (plural, *map(str.lower, crd.find("kind", "singular", "short_names")))
+    scope = crd.detail("scope")  # empty if the CRD is encrypted
+    is_namespaced = scope == "Namespaced" if scope else bool(namespace)
+    return kinds.ObjectKind(crd.detail("kind") or plural, group, f"{group}/{plural}", is_namespaced, words)

@@ -7,13 +7,14 @@ from typing import Final
 from etcdpy.commands.commandline.table import columns_text
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 from etcdpy.commands.ctl.changes.problems import Problem
-from etcdpy.commands.ctl.changes.report import PlanReport, count_text
+from etcdpy.commands.ctl.changes.report import PlanReport
 from etcdpy.commands.ctl.changes.suggestions import source_flags
 from etcdpy.commands.ctl.history.cluster import UNCONFIRMED
 from etcdpy.commands.ctl.kube.controllers import START_COMMAND
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN, SECRETS
 from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.commands.ctl.kube.selection import needs_stop
+from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import CommandError
 lazy from etcdpy.commands.ctl.kube.decision import Decision

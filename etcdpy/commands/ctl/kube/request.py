@@ -8,8 +8,9 @@ from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.changes.revisions import Span
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.from_snapshot import has_snapshot, snapshot_path
-from etcdpy.commands.ctl.kube.kinds import BUILT_IN, ObjectKind, find_kinds
+from etcdpy.commands.ctl.kube.kinds import BUILT_IN, find_kinds
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place
+from etcdpy.commands.ctl.kube.objects import custom_kind
 from etcdpy.commands.ctl.rollback.request import archive_problems, check_problems
 from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.text_input import text_bytes
@@ -86,12 +87,3 @@ def kube_command(registry: Registry, command: str, *words: str) -> str:
     if (prefix := registry.layout.prefix) != DEFAULT_PREFIX:
         words = (*words, f"--etcd-prefix={prefix.decode(errors='surrogateescape')}")
     return cluster_command(registry.client.options, "kube", Selection(command.encode(), False), *words)
-
-
-def custom_kind(crd: KubeObject, namespace: str) -> ObjectKind:
-    """Return the kind that a CRD defines."""
-    plural, _, group = crd.place.name.partition(".")
-    words = (plural, *map(str.lower, crd.find("kind", "singular", "short_names")))
-    scope = crd.detail("scope")  # empty if the CRD is encrypted
-    is_namespaced = scope == "Namespaced" if scope else bool(namespace)
-    return ObjectKind(crd.detail("kind") or plural, group, f"{group}/{plural}", is_namespaced, words)

@@ -10,9 +10,9 @@ from typing import Final
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.ctl.changes.suggestions import archive_flags, revert_command
 from etcdpy.commands.ctl.kube import kinds
-from etcdpy.commands.ctl.kube.disks import PendingDeletions
 from etcdpy.commands.ctl.kube.layout import Place
 from etcdpy.commands.ctl.kube.objects import encryption_key, read_generation, read_object
+from etcdpy.commands.ctl.kube.pending import PendingDeletions
 from etcdpy.commands.ctl.kube.remedies import Remedy
 from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.commands.ctl.kube.search import DeletionSearch

@@ -10,7 +10,6 @@ from etcdpy.commands.ctl.changes import steps
 from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE
 from etcdpy.commands.ctl.changes.plan import Plan
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
-from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.changes.revisions import Span
 from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.commands.ctl.kube.controllers import LEASE, ControllerManager
@@ -27,6 +26,7 @@ from etcdpy.commands.ctl.kube.request import find_place, parse_layout, parse_obj
 from etcdpy.commands.ctl.kube.reverts import revert_mark, revert_overwrite
 from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.span import SpanPast
+from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import Event, KeyValue

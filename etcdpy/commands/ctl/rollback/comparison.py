@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
 from etcdpy.client.errors import CompactedError
-from etcdpy.commands.ctl.changes.history import History, net_events, side_by_side
+from etcdpy.commands.ctl.changes.history import History, content, net_events, side_by_side
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, before_writing
 from etcdpy.commands.ctl.from_snapshot import SnapshotClient
-from etcdpy.commands.ctl.rollback.merge import content, merge
+from etcdpy.commands.ctl.rollback.merge import merge
 from etcdpy.commands.ctl.rollback.own_writes import merge_own_writes
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command
 from etcdpy.foundation.escaping import printable

@@ -7,7 +7,7 @@ earlier undo gives a key a new revision, and would look like another client's wr
 
 from collections.abc import Iterable, Iterator
 
-from etcdpy.commands.ctl.changes.history import Cursor, side_by_side
+from etcdpy.commands.ctl.changes.history import Cursor, content, side_by_side
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
@@ -38,8 +38,3 @@ def merge_key(
         plan.add(key, before, now)
     else:
         plan.add(key, before, after, KeyState.MODIFIED)
-
-
-def content(pair: KeyValue | None) -> tuple[bytes, int] | None:
-    """Return a key's value and lease, or None if the key does not exist."""
-    return None if pair is None else (pair.value, pair.lease)

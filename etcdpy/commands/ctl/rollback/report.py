@@ -5,9 +5,10 @@ from typing import ClassVar
 
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 from etcdpy.commands.ctl.changes.problems import Problem
-from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
+from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport
 from etcdpy.commands.ctl.changes.suggestions import cluster_command, source_flags
 from etcdpy.commands.ctl.rollback.request import Target, repeated_flags
+from etcdpy.commands.ctl.wording import count_text
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.changes.history import History

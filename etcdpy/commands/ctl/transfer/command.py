@@ -9,7 +9,6 @@ from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
-from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.changes.revisions import RunRevisions, parse_revert
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
@@ -29,6 +28,7 @@ from etcdpy.commands.ctl.transfer.comparison import plan_transfer, plan_undo, wa
 from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
 from etcdpy.commands.ctl.transfer.report import TransferReport, UndoReport
 from etcdpy.commands.ctl.transfer.writer import TransferWriter
+from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.operations.invocation.progress import Progress

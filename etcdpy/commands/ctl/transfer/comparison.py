@@ -9,10 +9,9 @@ from operator import itemgetter
 from typing import Final
 
 from etcdpy.client.errors import CompactedError, PermissionDenied
-from etcdpy.commands.ctl.changes.foreign_keys import KubernetesKeys
-from etcdpy.commands.ctl.changes.history import History, Selection
+from etcdpy.commands.ctl.changes.history import History, Selection, content
 from etcdpy.commands.ctl.changes.plan import Change, KeyState, WriteKind
-from etcdpy.commands.ctl.rollback.merge import content
+from etcdpy.commands.ctl.kube.ownership import KubernetesKeys
 from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan, plan_write
 from etcdpy.commands.ctl.transfer.writer import has_lease_ended
 from etcdpy.operations.invocation.errors import CommandError

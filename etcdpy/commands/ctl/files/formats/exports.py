@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.files.formats.content import KeyFile
 from etcdpy.commands.ctl.files.json_input import json_tokens
 from etcdpy.commands.ctl.files.tokens import (
@@ -14,6 +13,7 @@ from etcdpy.commands.ctl.files.tokens import (
     quote_name,
     token_bytes,
 )
+from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.text_input import FileError
 
 # Other fields are refused, because a misspelled `value` would otherwise store an empty one.
