@@ -12,13 +12,13 @@ from etcdpy.client.errors import TEXT_UNREADABLE, AuthFailed, EtcdError, FailedP
 from etcdpy.client.transport.retry import exceeds_limit
 from etcdpy.commands.ctl.access.accounts import RIGHTS, RIGHTS_NAMES, Accounts, Change, Keys, name_label
 from etcdpy.commands.ctl.access.plan import NoSafeOrder
-from etcdpy.commands.ctl.client import CommandClient, command_errors
 from etcdpy.net.tls.der import decode_pem
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import ROOT
 lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.net.tls.identity import common_name
 
 type Request = tuple[rpcs.UnaryRpc[Any, Any], Any]
@@ -64,29 +64,28 @@ class Reading:
 
 
 def read_accounts(client: CommandClient) -> Reading:
-    """Read all users and roles at one auth revision. Raises CommandError."""
-    with command_errors():
-        for _ in range(ATTEMPTS_MAX):
-            status = None
-            try:
-                status = client.try_call(rpcs.AUTH_STATUS, pb.AuthStatusRequest())
-                reading = _read(client, status)
-            except PermissionDenied:
-                raise CommandError("permission denied: only the role root may read the accounts") from None
-            except EtcdError as error:
-                if error.text == TEXT_UNREADABLE:  # etcd sends the bytes of any name
-                    raise CommandError(_NOT_UTF8) from None
-                if status is None or is_current(client, status):  # else an account was deleted meanwhile
-                    raise
-            else:
-                if is_current(client, status):
-                    return reading
+    """Read all users and roles at one auth revision. Raises CommandError or EtcdError."""
+    for _ in range(ATTEMPTS_MAX):
+        status = None
+        try:
+            status = client.try_call(rpcs.AUTH_STATUS, pb.AuthStatusRequest())
+            reading = _read(client, status)
+        except PermissionDenied:
+            raise CommandError("permission denied: only the role root may read the accounts") from None
+        except EtcdError as error:
+            if error.text == TEXT_UNREADABLE:  # etcd sends the bytes of any name
+                raise CommandError(_NOT_UTF8) from None
+            if status is None or is_current(client, status):  # else an account was deleted meanwhile
+                raise
+        else:
+            if is_current(client, status):
+                return reading
     raise CommandError("another client keeps changing the accounts; try again when it has finished")
 
 
 def is_current(client: CommandClient, status: pb.AuthStatusResponse) -> bool:
-    """Return whether no account has changed since `status`. Raises CommandError."""
-    now = client.call(rpcs.AUTH_STATUS, pb.AuthStatusRequest())
+    """Return whether no account has changed since `status`. Raises EtcdError."""
+    now = client.try_call(rpcs.AUTH_STATUS, pb.AuthStatusRequest())
     return (now.authRevision, now.enabled) == (status.authRevision, status.enabled)
 
 
@@ -113,7 +112,7 @@ def _read(client: CommandClient, status: pb.AuthStatusResponse) -> Reading:
 
 
 def find_other_passwords(client: CommandClient, passwords: Mapping[str, str | None]) -> list[str]:
-    """Return the users who cannot log in with these passwords. Needs authentication.
+    """Return the users who cannot log in with these passwords. Needs authentication. Raises EtcdError.
 
     None means that the user must have no password. Raises CommandError if a user has to gain or lose one.
     """
@@ -141,7 +140,7 @@ def find_other_passwords(client: CommandClient, passwords: Mapping[str, str | No
             )
         return is_wrong
 
-    with command_errors(), ThreadPoolExecutor(CONCURRENT_LOGINS) as pool:
+    with ThreadPoolExecutor(CONCURRENT_LOGINS) as pool:
         return list(compress(passwords, pool.map(differs, passwords)))
 
 
@@ -183,7 +182,7 @@ def build_requests(
 def find_oversized_change(
     client: CommandClient, changes: Sequence[Change], requests: Sequence[list[Request]]
 ) -> Change | None:
-    """Return the change with the largest request if a member would refuse its size. Raises CommandError."""
+    """Return the change with the largest request if a member would refuse its size. Raises EtcdError."""
     sizes = [
         max(request.ByteSize() + _HASH_BYTES * bool(getattr(request, "password", "")) for _, request in group)
         for group in requests
@@ -194,14 +193,13 @@ def find_oversized_change(
     # Reading a role goes through Raft too, so it has the same limit.
     probe = pb.AuthRoleGetRequest(role="-" * size)
     probe.role = "-" * (2 * size - probe.ByteSize())
-    with command_errors():
-        try:
-            client.try_call(rpcs.ROLE_GET, probe)
-        except EtcdError as error:
-            if exceeds_limit(error):
-                return changes[sizes.index(size)]
-            if not isinstance(error, FailedPrecondition):  # there is no such role
-                raise
+    try:
+        client.try_call(rpcs.ROLE_GET, probe)
+    except EtcdError as error:
+        if exceeds_limit(error):
+            return changes[sizes.index(size)]
+        if not isinstance(error, FailedPrecondition):  # there is no such role
+            raise
     return None
 
 

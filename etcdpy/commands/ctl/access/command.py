@@ -37,7 +37,7 @@ from etcdpy.commands.ctl.changes.steps import (
     has_terminal,
     open_writing_client,
 )
-from etcdpy.commands.ctl.client import CommandClient, go_error_text
+from etcdpy.commands.ctl.client import CommandClient, command_errors, go_error_text
 from etcdpy.commands.ctl.files.apply import EXIT_DIFFERENT
 from etcdpy.commands.ctl.files.dump import check_output, open_dumping_client, save_dump
 from etcdpy.commands.ctl.files.key_file import syntax_of
@@ -62,7 +62,7 @@ def dump(arguments: Sequence[str], options: Options) -> None:
     """Print or save all users, roles and permissions."""
     check_argument_count(arguments, 0, "auth dump command takes no arguments; --output names a file")
     path = check_output(options)
-    with closing(open_dumping_client(options)) as client:
+    with closing(open_dumping_client(options)) as client, command_errors():
         accounts = read_accounts(client).accounts
     is_json = (syntax_of(path, "dump") or client.printer.format) == "json"
     text = json_document(accounts) if is_json else "".join(yaml_lines(accounts))
@@ -83,12 +83,12 @@ def apply(arguments: Sequence[str], options: Options) -> None:
     is_allowed = options.is_set("allow-no-password")
     file = AccessFile(path, prunes=options.is_set("prune"), allows_no_password=is_allowed)
     with closing(open_writing_client(options)) as client:
-        with before_writing():
+        with before_writing(), command_errors():
             run = _Run(client, file)
         if options.is_set("check"):
             run.check()
             return
-        with before_writing():
+        with before_writing(), command_errors():
             requests = run.prepare()
             is_asking = bool(requests) and not (options.is_set("yes") or options.is_set("dry-run"))
             run.report.show_preview(is_asking=is_asking and has_terminal())
@@ -101,7 +101,7 @@ def apply(arguments: Sequence[str], options: Options) -> None:
 
 
 class _Run:
-    """One run of `auth apply`. Its methods raise CommandError.
+    """One run of `auth apply`. Its methods raise CommandError; the constructor and `prepare` also EtcdError.
 
     Attributes:
         is_stopping: whether a signal has arrived.
@@ -184,7 +184,7 @@ class _Run:
 
     def write(self, requests: list[list[Request]]) -> None:
         """Send the requests one by one, and print the result."""
-        with before_writing():
+        with before_writing(), command_errors():
             if requests and not is_current(self._client, self._reading.status):
                 raise CommandError("the accounts have changed since the preview; run the command again")
         status = "incomplete"
@@ -230,7 +230,8 @@ class _Run:
             )
 
     def _verify(self) -> None:
-        current = read_accounts(self._client).accounts
+        with command_errors():
+            current = read_accounts(self._client).accounts
         if find_changes(current, self._file.target(current)):
             raise CommandError(f"another client has changed the accounts meanwhile. {_CONTINUE}")
 

@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.ctl.changes.limits import find_forbidden_write
-from etcdpy.commands.ctl.flags import SKIP_SPACE_CHECK
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.state.usage.labels import key_label
@@ -29,16 +28,14 @@ class Problem(NamedTuple):
     text: str
 
 
-def find_problems(history: History, plan: Plan, limits: Limits) -> Iterator[Problem]:
+def find_problems(history: History, plan: Plan, limits: Limits, *, checks_space: bool) -> Iterator[Problem]:
     """Yield the problems of a plan that has a pending change. Raises EtcdError."""
     if (write := find_forbidden_write(history, plan, limits)) is not None:
         others = f", or another key of the lease {write.lease:016x}" if write.lease else ""
         yield Problem(
             "permission", f"permission denied: this user may not write {key_label(write.key)}{others}"
         )
-    if history.client.options.is_set(SKIP_SPACE_CHECK.name):
-        return
-    if text := _find_lack_of_space(history.client, plan, limits):
+    if checks_space and (text := _find_lack_of_space(history.client, plan, limits)):
         yield Problem("space", text)
 
 
@@ -57,7 +54,7 @@ def _find_lack_of_space(client: CommandClient, plan: Plan, limits: Limits) -> st
         return (
             f"the changes need about {human_bytes(needed)} and may not fit: the database has "
             f"{human_bytes(status.dbSize)}, and its quota is {human_bytes(status.dbSizeQuota)}; "
-            f"{SPACE_ADVICE}, and --{SKIP_SPACE_CHECK.name} risks the alarm that stops all writes"
+            f"{SPACE_ADVICE}, and --skip-space-check risks the alarm that stops all writes"
         )
     return ""
 

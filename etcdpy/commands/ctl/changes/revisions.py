@@ -11,7 +11,6 @@ from itertools import groupby, pairwise
 from operator import attrgetter
 
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
-lazy from etcdpy.operations.invocation.options import Options
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,11 +47,6 @@ class RunRevisions:
     def __contains__(self, revision: int) -> bool:
         position = bisect_left(self.spans, revision, key=attrgetter("last"))
         return revision <= self.last and self.spans[position].first <= revision
-
-
-def parse_revert(options: Options) -> RunRevisions | None:
-    """Return the revisions of `--revert`, if it is given. Raises CommandError."""
-    return RunRevisions(options.text("revert").strip()) if "revert" in options.given else None
 
 
 def revisions_text(own: AbstractSet[int], watched: AbstractSet[int], baseline: int = 0) -> str:

@@ -15,6 +15,7 @@ from etcdpy.commands.ctl.changes.problems import SPACE_ADVICE, Problem, find_pro
 from etcdpy.commands.ctl.changes.signals import stopping_on_signals
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX, CommandClient, go_error_text, open_quiet_client
+from etcdpy.commands.ctl.flags import SKIP_SPACE_CHECK
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CommandError
 from etcdpy.operations.invocation.progress import Progress
@@ -64,12 +65,14 @@ def preview(
     """
     plan = report.plan
     limits = ONE_BY_ONE
-    problems = []
+    problems: list[Problem] = []
     with watch.lock:
         watch.check()
         if plan.count(KeyState.PENDING):
             limits = find_limits(history, plan)
-            problems = [*find_problems(history, plan, limits), *report.find_omissions()]
+            checks_space = not options.is_set(SKIP_SPACE_CHECK.name)
+            problems += find_problems(history, plan, limits, checks_space=checks_space)
+            problems += report.find_omissions()
         if is_one_by_one:
             limits = ONE_BY_ONE
         transactions = sum(1 for _ in limits.divide(plan.pending_sizes()))

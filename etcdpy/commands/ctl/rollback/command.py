@@ -7,10 +7,10 @@ from itertools import chain
 
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
-from etcdpy.commands.ctl.changes.history import History
+from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
-from etcdpy.commands.ctl.changes.revisions import RunRevisions, parse_revert
+from etcdpy.commands.ctl.changes.revisions import RunRevisions
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
@@ -22,13 +22,15 @@ from etcdpy.commands.ctl.changes.steps import (
     refuse,
     write_plan,
 )
+from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.commands.ctl.kube.in_rollback import EndangeredObjects
 from etcdpy.commands.ctl.rollback.comparison import plan_revert, plan_rollback
-from etcdpy.commands.ctl.rollback.moves import check_moves
+from etcdpy.commands.ctl.rollback.moves import find_lost_move
 from etcdpy.commands.ctl.rollback.report import RevertReport, RollbackReport
-from etcdpy.commands.ctl.rollback.request import continuing_command, parse_selection
+from etcdpy.commands.ctl.rollback.request import continuing_command, parse_revert, parse_selection
 from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.operations.invocation.options import Options
 
 
@@ -81,5 +83,25 @@ def _check_losses(history: History, plan: Plan, options: Options) -> None:
         keys = (plan.keys(KeyState.PENDING, action) for action in (WriteKind.DELETE, WriteKind.CHANGE))
         with before_writing():
             check_prefix_end(history.selection.key, chain.from_iterable(keys), options)
-    if not options.is_set("discard-moved"):
-        check_moves(history, plan)
+    if not options.is_set("discard-moved") and (move := find_lost_move(history, plan)):
+        raise _moved_error(history, *move)
+
+
+def _moved_error(history: History, source: bytes, key: bytes, revision: int, last: int) -> CommandError:
+    name = key.removeprefix(history.selection.key)
+    origin = Selection(source, is_prefix=False)
+    destination = key
+    span = str(revision)
+    if history.selection.is_prefix and source.endswith(name) and not history.selection.contains(source):
+        origin = Selection(source.removesuffix(name), is_prefix=True)
+        destination = history.selection.key
+        span += f"-{last}" if last > revision else ""
+    command = cluster_command(
+        history.client.options, "mv", origin, f"--revert={span}", destination=destination
+    )
+    return CommandError(
+        f"revision {revision} has moved the value of {key_label(source)} to {key_label(key)}, and this would "
+        f"remove its only copy. {UNCHANGED}. "
+        "Pass --discard-moved if you no longer need it, or undo the move:\n"
+        f"  {command}"
+    )

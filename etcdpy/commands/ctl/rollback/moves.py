@@ -1,4 +1,4 @@
-"""Refuses a rollback that would remove the only copy of a moved value.
+"""Finds a moved value whose only copy a rollback would remove.
 
 A move writes its destination and deletes its source in one revision. A rollback of the destination does not
 restore a source outside its selection, or one that it leaves alone because of a conflict.
@@ -9,32 +9,38 @@ A compacted revision is not examined. Its rollback needs the archive, which has 
 from collections import defaultdict
 from collections.abc import Iterator, Set
 from contextlib import closing, suppress
+from typing import NamedTuple
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import PermissionDenied
 from etcdpy.client.keys import FIRST_KEY
 from etcdpy.client.sync_async import run_sync
-from etcdpy.commands.ctl.changes.history import History, Selection
+from etcdpy.commands.ctl.changes.history import History
 from etcdpy.commands.ctl.changes.limits import may_be_restricted
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan
-from etcdpy.commands.ctl.changes.steps import UNCHANGED
-from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.history.past_events import PastEvents
-from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
-from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 
-def check_moves(history: History, plan: Plan) -> None:
-    """Raise CommandError if the plan deletes or overwrites a moved value. Raises EtcdError."""
+class Move(NamedTuple):
+    """A value that `revision` has moved from `source` to `key`. Later moves may follow up to `last`."""
+
+    source: bytes
+    key: bytes
+    revision: int
+    last: int
+
+
+def find_lost_move(history: History, plan: Plan) -> Move | None:
+    """Return a move whose value the plan deletes or overwrites. Raises EtcdError."""
     revisions = {change.mod_revision for change in plan.pending()} - {0}
     if revisions and not history.has(min(revisions) - 1):
         oldest = history.oldest_revision()
         revisions = {revision for revision in revisions if revision > oldest}
     if not revisions:
-        return
+        return None
     skipped = {*plan.keys(KeyState.MODIFIED), *plan.keys(KeyState.LEASED)}
     sources = defaultdict(list)
     for revision, key in _deletions(history, revisions):
@@ -45,7 +51,8 @@ def check_moves(history: History, plan: Plan) -> None:
         written[change.mod_revision].append(change.key)
     for revision in sorted(sources):
         if move := _find_move(history, revision, sources[revision], written[revision]):
-            raise _refusal(history, *move, revision, max(sources))
+            return Move(*move, revision, max(sources))
+    return None
 
 
 def _deletions(history: History, revisions: Set[int]) -> Iterator[tuple[int, bytes]]:
@@ -97,23 +104,3 @@ def _find_move(
             same_names = (key for key in keys if source.endswith(key.removeprefix(history.selection.key)))
             return source, next(same_names, keys[0])
     return None
-
-
-def _refusal(history: History, source: bytes, key: bytes, revision: int, last: int) -> CommandError:
-    name = key.removeprefix(history.selection.key)
-    origin = Selection(source, is_prefix=False)
-    destination = key
-    span = str(revision)
-    if history.selection.is_prefix and source.endswith(name) and not history.selection.contains(source):
-        origin = Selection(source.removesuffix(name), is_prefix=True)
-        destination = history.selection.key
-        span += f"-{last}" if last > revision else ""
-    command = cluster_command(
-        history.client.options, "mv", origin, f"--revert={span}", destination=destination
-    )
-    return CommandError(
-        f"revision {revision} has moved the value of {key_label(source)} to {key_label(key)}, and this would "
-        f"remove its only copy. {UNCHANGED}. "
-        "Pass --discard-moved if you no longer need it, or undo the move:\n"
-        f"  {command}"
-    )

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from etcdpy.commands.ctl.changes.history import Selection
+from etcdpy.commands.ctl.changes.revisions import RunRevisions
 from etcdpy.commands.ctl.changes.suggestions import cluster_command, source_flags
 from etcdpy.commands.ctl.from_snapshot import has_snapshot
 from etcdpy.foundation.text_input import text_bytes
@@ -106,3 +107,8 @@ def repeated_flags(options: Options, target: Target) -> list[str]:
         *source_flags(options, target.timeline),
         *(f"--{name}" for name in names if options.values.get(name)),
     ]
+
+
+def parse_revert(options: Options) -> RunRevisions | None:
+    """Return the revisions of `--revert`, if it is given. Raises CommandError."""
+    return RunRevisions(options.text("revert").strip()) if "revert" in options.given else None

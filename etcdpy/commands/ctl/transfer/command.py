@@ -9,7 +9,7 @@ from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
-from etcdpy.commands.ctl.changes.revisions import RunRevisions, parse_revert
+from etcdpy.commands.ctl.changes.revisions import RunRevisions
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
@@ -23,7 +23,7 @@ from etcdpy.commands.ctl.changes.steps import (
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.files.prefixes import check_new_prefix, warn
 from etcdpy.commands.ctl.flags import ANY_PREFIX
-from etcdpy.commands.ctl.rollback.request import check_problems
+from etcdpy.commands.ctl.rollback.request import check_problems, parse_revert
 from etcdpy.commands.ctl.transfer.comparison import plan_transfer, plan_undo, was_moved
 from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
 from etcdpy.commands.ctl.transfer.report import TransferReport, UndoReport
@@ -81,14 +81,14 @@ def _run(transfer: Transfer, options: Options) -> None:
         try:
             with closing(TransferPlan(transfer)) as plan:
                 with before_writing():
-                    baseline = _compare(history, plan)
+                    baseline = _compare(history, plan, options)
                 report_type = UndoReport if transfer.reverted else TransferReport
                 _write(report_type(history, plan, baseline), options)
         except (EtcdError, sqlite3.Error) as error:
             raise CommandError(f"{error_text(error, TransferReport.restart_advice)}. {UNCHANGED}") from error
 
 
-def _compare(history: History, plan: TransferPlan) -> int:
+def _compare(history: History, plan: TransferPlan, options: Options) -> int:
     """Fill the plan, and return its baseline. Raises CommandError if the plan must not be written."""
     span = plan.transfer.reverted
     try:
@@ -97,12 +97,14 @@ def _compare(history: History, plan: TransferPlan) -> int:
         raise CommandError(f"permission denied: this user may not read {history.selection.label}") from None
     if span is None:
         history.check_past("unchanged-since", plan.transfer.unchanged_since)
+        overwrites = options.is_set("overwrite")
+        spares_locks = not options.is_set("include-locks")
         with Progress("Comparing", in_bytes=False):
-            plan_transfer(history.client, plan, baseline)
+            plan_transfer(history.client, plan, baseline, overwrites=overwrites, spares_locks=spares_locks)
         if plan.is_empty():
             _check_missing_source(history, plan, baseline)
         else:
-            _check_plan(plan, history.client.options)
+            _check_plan(plan, options)
         return baseline
     history.check_past("revert", span.last)
     try:

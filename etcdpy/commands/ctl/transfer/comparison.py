@@ -23,11 +23,12 @@ lazy from etcdpy.commands.ctl.client import CommandClient
 EXAMINED_KEYS_MAX: Final = 100
 
 
-def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> None:
+def plan_transfer(
+    client: CommandClient, plan: TransferPlan, baseline: int, *, overwrites: bool, spares_locks: bool
+) -> None:
     """Plan a write for each source key at the baseline. Raises CommandError or EtcdError."""
     transfer = plan.transfer
     kubernetes = KubernetesKeys(client)
-    spares_locks = not client.options.is_set("include-locks")
     states = [(transfer.source, baseline), (transfer.destination, baseline)]
     for name, (source, existing) in _by_name(client, states):
         if source is None:
@@ -43,7 +44,7 @@ def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> N
             state = KeyState.PENDING
         else:
             is_newer = 0 < transfer.unchanged_since < existing.mod_revision
-            state = KeyState.PENDING if client.options.is_set("overwrite") and not is_newer else KeyState.KEPT
+            state = KeyState.PENDING if overwrites and not is_newer else KeyState.KEPT
         # etcd does not mark locks, so any key with a lease can be one. After its move, the next client gets
         # the lock although the first still relies on it. A copy is never released.
         if state is KeyState.PENDING and spares_locks and (source.lease or (existing and existing.lease)):
