@@ -16,6 +16,7 @@ from etcdpy.commands.ctl.usage import ScanProgress
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import CommandError, NothingFound
 from etcdpy.state.usage.labels import hex_label, key_label
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 type Search = Callable[[bytes], object]
@@ -61,7 +62,7 @@ def _compile(pattern: str, options: Options) -> Search:
     return lambda data: expression.search(data.decode("utf-8", "surrogateescape"))
 
 
-def _store(search: Search, history: History, revision: int, text: IO[bytes]) -> int:
+def _store(search: Search, history: History[CommandClient], revision: int, text: IO[bytes]) -> int:
     """Write the matching keys to a file, and return their number."""
     printer = history.client.printer
     label = hex_label if printer.hex else key_label
@@ -82,7 +83,7 @@ def _store(search: Search, history: History, revision: int, text: IO[bytes]) -> 
 
 
 def _matching_keys(
-    search: Search, history: History, revision: int, progress: ScanProgress
+    search: Search, history: History[CommandClient], revision: int, progress: ScanProgress
 ) -> Iterator[bytes]:
     in_values = history.client.options.is_set("values")
     for pair in history.pairs(revision, keys_only=not in_values):

@@ -8,7 +8,7 @@ from etcdpy.client.sync_async import run_sync
 from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchState, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.errors import EtcdError
-lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.cluster_client import ClusterClient
 
 RETRY_SECONDS: Final = 0.5
 # A watch stops reading its stream while the responses that wait for the command are larger than this.
@@ -28,7 +28,7 @@ class ResumingWatch(WatchStream):
 
     def __init__(
         self,
-        client: CommandClient,
+        client: ClusterClient,
         *requests: pb.WatchCreateRequest,
         is_raw: bool = True,
         resumes: bool = True,

@@ -9,6 +9,7 @@ from etcdpy.commands.ctl.client import command_errors
 from etcdpy.commands.ctl.printer import write
 from etcdpy.operations.invocation.errors import CommandError
 lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 type Store = Callable[[History, int, IO[bytes]], int]
 
@@ -20,7 +21,10 @@ _WRITE_BYTES: Final = 1 << 20
 
 
 def print_scan(
-    history: History, action: str, store: Store, deliver: Callable[[IO[bytes]], None] | None = None
+    history: History[CommandClient],
+    action: str,
+    store: Store,
+    deliver: Callable[[IO[bytes]], None] | None = None,
 ) -> tuple[int, int]:
     """Print the output for `--rev`, or for the newest revision. Raises CommandError.
 
@@ -54,7 +58,7 @@ def _print(text: IO[bytes]) -> None:
         write(part)
 
 
-def _read(history: History, action: str, store: Store, text: IO[bytes]) -> int:
+def _read(history: History[CommandClient], action: str, store: Store, text: IO[bytes]) -> int:
     chosen = history.client.options.number("rev")
     for _ in range(ATTEMPTS_MAX):
         current = history.header().revision

@@ -18,7 +18,7 @@ from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import ROOT
 lazy from etcdpy.client.settings import Settings
-lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.cluster_client import ClusterClient
 lazy from etcdpy.net.tls.identity import common_name
 
 type Request = tuple[rpcs.UnaryRpc[Any, Any], Any]
@@ -63,7 +63,7 @@ class Reading:
                 granted[keys] = granted.get(keys, 0) | rights
 
 
-def read_accounts(client: CommandClient) -> Reading:
+def read_accounts(client: ClusterClient) -> Reading:
     """Read all users and roles at one auth revision. Raises CommandError or EtcdError."""
     for _ in range(ATTEMPTS_MAX):
         status = None
@@ -83,13 +83,13 @@ def read_accounts(client: CommandClient) -> Reading:
     raise CommandError("another client keeps changing the accounts; try again when it has finished")
 
 
-def is_current(client: CommandClient, status: pb.AuthStatusResponse) -> bool:
+def is_current(client: ClusterClient, status: pb.AuthStatusResponse) -> bool:
     """Return whether no account has changed since `status`. Raises EtcdError."""
     now = client.try_call(rpcs.AUTH_STATUS, pb.AuthStatusRequest())
     return (now.authRevision, now.enabled) == (status.authRevision, status.enabled)
 
 
-def _read(client: CommandClient, status: pb.AuthStatusResponse) -> Reading:
+def _read(client: ClusterClient, status: pb.AuthStatusResponse) -> Reading:
     def get_user(name: str) -> frozenset[str]:
         return frozenset(client.try_call(rpcs.USER_GET, pb.AuthUserGetRequest(name=name)).roles)
 
@@ -111,7 +111,7 @@ def _read(client: CommandClient, status: pb.AuthStatusResponse) -> Reading:
     return reading
 
 
-def find_other_passwords(client: CommandClient, passwords: Mapping[str, str | None]) -> list[str]:
+def find_other_passwords(client: ClusterClient, passwords: Mapping[str, str | None]) -> list[str]:
     """Return the users who cannot log in with these passwords. Needs authentication. Raises EtcdError.
 
     None means that the user must have no password. Raises CommandError if a user has to gain or lose one.
@@ -180,7 +180,7 @@ def build_requests(
 
 
 def find_oversized_change(
-    client: CommandClient, changes: Sequence[Change], requests: Sequence[list[Request]]
+    client: ClusterClient, changes: Sequence[Change], requests: Sequence[list[Request]]
 ) -> Change | None:
     """Return the change with the largest request if a member would refuse its size. Raises EtcdError."""
     sizes = [

@@ -14,7 +14,7 @@ from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.cluster_client import ClusterClient
 
 # Maximum keys per page. This bounds the response size when large values follow small ones.
 PAGE_KEYS_MAX: Final = 64
@@ -65,11 +65,11 @@ class Selection:
             yield from read(pb.RangeRequest(key=self.key)).kvs
 
 
-class History:
+class History[Client: ClusterClient = ClusterClient]:
     """Reads past revisions of the selected keys from the cluster. All methods raise EtcdError."""
 
-    def __init__(self, client: CommandClient, selection: Selection) -> None:
-        self.client = client
+    def __init__(self, client: Client, selection: Selection) -> None:
+        self.client: Final[Client] = client
         self.selection = selection
 
     def header(self) -> pb.ResponseHeader:

@@ -13,7 +13,7 @@ from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.client.batch_limits import Limits
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.changes.plan import Plan
-lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.cluster_client import ClusterClient
 
 SPACE_ADVICE: Final = "`etcdpyctl usage` shows how to free space"
 # What a server's quota charges for a put, besides its key and value.
@@ -39,7 +39,7 @@ def find_problems(history: History, plan: Plan, limits: Limits, *, checks_space:
         yield Problem("space", text)
 
 
-def _find_lack_of_space(client: CommandClient, plan: Plan, limits: Limits) -> str:
+def _find_lack_of_space(client: ClusterClient, plan: Plan, limits: Limits) -> str:
     """Estimate whether the puts fit. A probe with puts would raise the NOSPACE alarm if they do not."""
     needed = sum(map(_stored_bytes, plan.pending_puts()))
     if not needed:
@@ -65,7 +65,7 @@ def _stored_bytes(size: int) -> int:
     return _PAGE_BYTES // (_PAGE_BYTES // size) if size <= half else -(-size // half) * half
 
 
-def _read_status(client: CommandClient) -> pb.StatusResponse:
+def _read_status(client: ClusterClient) -> pb.StatusResponse:
     """Return a member's status, or only its alarms. Some etcd releases restrict Status to root."""
     # A user who may write the keys must not need the permission for these requests too.
     with suppress(EtcdError):

@@ -60,7 +60,9 @@ class PlanReport(ABC):
     restart_advice: str
     is_revertible: ClassVar[bool] = True
 
-    def __init__(self, history: History, plan: Plan, baseline: int, resume_advice: str) -> None:
+    def __init__(
+        self, history: History[CommandClient], plan: Plan, baseline: int, resume_advice: str
+    ) -> None:
         self.history = history
         self.printer = history.client.printer
         self.plan = plan

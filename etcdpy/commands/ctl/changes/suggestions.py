@@ -3,10 +3,11 @@
 from etcdpy.commands.commandline.parser import value_text
 from etcdpy.commands.ctl.printed_commands import ctl_command
 lazy from etcdpy.commands.ctl.changes.history import History, Selection
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 
-def revert_command(history: History, first: int, last: int, *flags: str) -> str:
+def revert_command(history: History[CommandClient], first: int, last: int, *flags: str) -> str:
     """Return the command that undoes what these revisions have done to the selected keys."""
     span = str(first) if first == last else f"{first}-{last}"
     return cluster_command(history.client.options, "rollback", history.selection, f"--revert={span}", *flags)

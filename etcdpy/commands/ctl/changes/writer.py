@@ -18,7 +18,7 @@ from etcdpy.client.transport.retry import exceeds_limit
 from etcdpy.commands.ctl.changes.plan import Change, KeyState, Plan, WriteKind, transaction
 from etcdpy.commands.ctl.changes.plan_watch import Attempt, PlanWatch
 from etcdpy.commands.ctl.resuming_watch import RETRY_SECONDS
-lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.cluster_client import ClusterClient
 lazy from etcdpy.proto import rpc_pb2 as pb
 
 # Maximum number of consecutive failures. Together, the pauses between them outlast a leader election.
@@ -40,7 +40,7 @@ class PlanWriter:
 
     def __init__(
         self,
-        client: CommandClient,
+        client: ClusterClient,
         plan: Plan,
         watch: PlanWatch,
         limits: Limits,

@@ -32,6 +32,7 @@ from etcdpy.commands.ctl.range_pages import shared_length
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
 lazy from etcdpy.client.batch_limits import Limits
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 # The exit code of `--check` if the keys differ from the file.
@@ -71,7 +72,7 @@ def _select(target: FileTarget) -> Selection:
     return Selection(target.prefix + first[:folder_end], is_prefix=True)
 
 
-def _compare(history: History, plan: FilePlan, options: Options) -> tuple[ApplyReport, int]:
+def _compare(history: History[CommandClient], plan: FilePlan, options: Options) -> tuple[ApplyReport, int]:
     """Fill the plan. Return its report, and the revision up to which it knows all writes."""
     selection = history.selection
     reviewed = options.number("unchanged-since")
@@ -114,7 +115,7 @@ def _check(report: ApplyReport) -> None:
         raise CommandError("", EXIT_DIFFERENT)
 
 
-def _run(history: History, report: ApplyReport, known: int, options: Options) -> None:
+def _run(history: History[CommandClient], report: ApplyReport, known: int, options: Options) -> None:
     plan = report.plan
     is_atomic = options.is_set("atomic")
     with PlanWatch(history, plan, known) as watch:
@@ -139,7 +140,7 @@ def _run(history: History, report: ApplyReport, known: int, options: Options) ->
 
 
 def _refuse_unfit_plan(
-    history: History, plan: FilePlan, is_atomic: bool, limits: Limits, transactions: int
+    history: History[CommandClient], plan: FilePlan, is_atomic: bool, limits: Limits, transactions: int
 ) -> None:
     """Raise CommandError if the server's limits would stop the plan halfway."""
     check_sizes(history, plan, limits)

@@ -9,6 +9,7 @@ from etcdpy.commands.ctl.wording import count_text
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.files.file_plan import FilePlan
 
 
@@ -25,7 +26,7 @@ class ApplyReport(PlanReport):
     incomplete = "The file is not in force"
     restart_advice = "run the command again"
 
-    def __init__(self, history: History, plan: FilePlan, baseline: int) -> None:
+    def __init__(self, history: History[CommandClient], plan: FilePlan, baseline: int) -> None:
         super().__init__(history, plan, baseline, "Run the command again to continue")
 
     def find_conflict(self) -> CommandError | None:

@@ -12,6 +12,7 @@ from etcdpy.commands.ctl.history.cluster import ClusterChanges
 from etcdpy.commands.ctl.history.report import check_complete, show_history
 from etcdpy.commands.ctl.kube.in_history import add_advice
 from etcdpy.commands.ctl.rollback.request import Target, check_selection, continuing_command
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.history.archive import search_archive
 lazy from etcdpy.commands.ctl.history.changes import Findings
 lazy from etcdpy.commands.ctl.rollback.archive import archive_errors
@@ -45,7 +46,9 @@ def history(arguments: Sequence[str], options: Options) -> None:
         check_complete(found)
 
 
-def _read_archive(past: History, cluster: ClusterChanges, options: Options, limit: int) -> Findings:
+def _read_archive(
+    past: History[CommandClient], cluster: ClusterChanges, options: Options, limit: int
+) -> Findings:
     with archive_errors():
         since_ns = read_time(options, "since") if "since" in options.given else 0
         return search_archive(past, cluster, options, limit, since_ns)
@@ -58,7 +61,9 @@ def _note_earlier_put(cluster: ClusterChanges, found: Findings) -> None:
             found.notes.append(f"The key's last write before the history was at revision {revision}.")
 
 
-def _add_undo_commands(past: History, cluster: ClusterChanges, found: Findings, options: Options) -> None:
+def _add_undo_commands(
+    past: History[CommandClient], cluster: ClusterChanges, found: Findings, options: Options
+) -> None:
     """Add the commands that undo the newest revision and nothing else, or a note if there are none."""
     revision = found.changes[0].revision
     author = found.changes[0].author
@@ -76,7 +81,7 @@ def _add_undo_commands(past: History, cluster: ClusterChanges, found: Findings, 
         found.command = continuing_command(past.client.options, past.selection, target, unchanged_since)
 
 
-def _find_baseline(past: History, cluster: ClusterChanges, found: Findings) -> int | None:
+def _find_baseline(past: History[CommandClient], cluster: ClusterChanges, found: Findings) -> int | None:
     """Return a revision for `--unchanged-since` that `rollback` can read from the cluster.
 
     If the newest change is compacted, use a later revision at which the keys are known to be the same.

@@ -12,6 +12,7 @@ from etcdpy.operations.invocation.time_flags import read_time
 from etcdpy.operations.past import find_lineage
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.history.changes import Change, Findings
 lazy from etcdpy.commands.ctl.kube.deletions import Deletion, Step
 lazy from etcdpy.commands.ctl.kube.search import DeletionSearch
@@ -24,14 +25,14 @@ lazy from etcdpy.state.mvcc.records import Event
 
 
 def search_deletions(
-    history: History, search: DeletionSearch, is_enough: Callable[[list[Deletion]], bool]
+    history: History[CommandClient], search: DeletionSearch, is_enough: Callable[[list[Deletion]], bool]
 ) -> Findings:
     """Verify that the archive is this cluster's, and add its steps to `search`. Raises CommandError."""
     with archive_errors():
         return _StepSearch(history, search, is_enough).run()
 
 
-def read_archived(history: History, timeline_id: str, revision: int) -> Generator[KeyValue]:
+def read_archived(history: History[CommandClient], timeline_id: str, revision: int) -> Generator[KeyValue]:
     """Yield the selected keys at a revision of a timeline that `search_deletions` has verified."""
     with archive_errors():
         lineage = find_lineage(history, history.client.options, lambda _: True, timeline_id)
@@ -45,7 +46,10 @@ def read_archived(history: History, timeline_id: str, revision: int) -> Generato
 
 class _StepSearch(ArchiveSearch):
     def __init__(
-        self, history: History, search: DeletionSearch, is_enough: Callable[[list[Deletion]], bool]
+        self,
+        history: History[CommandClient],
+        search: DeletionSearch,
+        is_enough: Callable[[list[Deletion]], bool],
     ) -> None:
         options = history.client.options
         search.since_ns = read_time(options, "since") if "since" in options.given else 0

@@ -16,6 +16,7 @@ from etcdpy.commands.ctl.kube.layout import Place
 from etcdpy.commands.ctl.kube.objects import read_object
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import CommandError
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.kube.live import Registry
 
 LEASE: Final = Place(LEASES, "kube-system", "kube-controller-manager")
@@ -35,7 +36,7 @@ HOW_TO_STOP: Final = (
 class ControllerManager:
     """Observes the Lease from its construction on. All methods raise EtcdError."""
 
-    def __init__(self, registry: Registry) -> None:
+    def __init__(self, registry: Registry[CommandClient]) -> None:
         self._registry = registry
         self._pair = registry.read_pair(LEASE)
         self._quiet_since = time.monotonic()

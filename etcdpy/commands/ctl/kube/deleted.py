@@ -22,6 +22,7 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.rollback.request import check_problems
 from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.escaping import printable
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.history.changes import Findings
 lazy from etcdpy.operations.invocation.options import Options
 
@@ -98,7 +99,7 @@ def _is_shown(group: Group, options: Options, since_ns: int) -> bool:
     return not is_too_old and (options.is_set("all") or not is_routine(group.cause.subject))
 
 
-def _make_row(registry: Registry, group: Group, timeline: str) -> _Row:
+def _make_row(registry: Registry[CommandClient], group: Group, timeline: str) -> _Row:
     subject = group.cause.subject
     command = None
     current = registry.read(subject.place)
@@ -143,7 +144,9 @@ def _time(deletion: Deletion) -> str | None:
     return format_time(deletion.time_ns) if deletion.time_ns else None
 
 
-def _footer(registry: Registry, rows: Sequence[_Row], found: Findings, *, is_limited: bool) -> Iterator[str]:
+def _footer(
+    registry: Registry[CommandClient], rows: Sequence[_Row], found: Findings, *, is_limited: bool
+) -> Iterator[str]:
     yield ""
     if not registry.client.options.is_set("all"):
         yield "Routine deletions are hidden; --all shows them."
@@ -164,7 +167,9 @@ def _can_return(row: _Row) -> bool:
     return bool(row.command) and (row.state == "deleted" or takes_contents)
 
 
-def _span_hint(registry: Registry, rows: Sequence[_Row], timeline: str, *, is_limited: bool) -> Iterator[str]:
+def _span_hint(
+    registry: Registry[CommandClient], rows: Sequence[_Row], timeline: str, *, is_limited: bool
+) -> Iterator[str]:
     revisions = [
         row.deletion.revision
         for row in rows

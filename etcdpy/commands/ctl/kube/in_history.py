@@ -15,6 +15,7 @@ from etcdpy.commands.ctl.kube.objects import KubeObject, read_managers, recogniz
 from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.history.changes import Change, Findings
 
 # The API server's own records, which have no uid. It writes its address every 10 s.
@@ -57,7 +58,7 @@ def metadata_lines(key: bytes, value: bytes | None) -> list[str]:
     return [printable(f"{label}: {text}") for label, text in lines.items() if text]
 
 
-def add_advice(history: History, found: Findings) -> None:
+def add_advice(history: History[CommandClient], found: Findings) -> None:
     """Lead to `kube` if the newest change is that of an object. Raises EtcdError."""
     newest = found.changes[0]
     source = archive_flags(history.client.options, found.timeline)
@@ -83,20 +84,20 @@ def add_advice(history: History, found: Findings) -> None:
         found.notes += _list_advice(registry, source)
 
 
-def _list_advice(registry: Registry, source: list[str]) -> tuple[str, str]:
+def _list_advice(registry: Registry[CommandClient], source: list[str]) -> tuple[str, str]:
     return (
         "These are Kubernetes' objects. To list what was deleted, without Leases and routine changes:",
         f"  {kube_command(registry, 'deleted', *source)}",
     )
 
 
-def _has_kube_system(registry: Registry) -> bool:
+def _has_kube_system(registry: Registry[CommandClient]) -> bool:
     with suppress(PermissionDenied):
         return registry.read_pair(KUBE_SYSTEM) is not None
     return False
 
 
-def _read_subject(history: History, change: Change) -> tuple[Layout, KubeObject] | None:
+def _read_subject(history: History[CommandClient], change: Change) -> tuple[Layout, KubeObject] | None:
     """Return the object that a change has written or deleted."""
     if not (readings := list(guess_layouts(change.key))):
         return None

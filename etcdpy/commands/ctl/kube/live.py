@@ -12,26 +12,26 @@ from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, Layout, Place
 from etcdpy.commands.ctl.kube.objects import KubeObject, encryption_key, helm_record, read_object
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.cluster_client import ClusterClient
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # A compaction restarts the scan.
 RESTARTS_MAX: Final = 5
 
 
-class Registry:
+class Registry[Client: ClusterClient = ClusterClient]:
     """The keys of one Kubernetes cluster. All methods raise EtcdError.
 
     Attributes:
         history: selects all of these keys.
     """
 
-    def __init__(self, client: CommandClient, layout: Layout) -> None:
-        self.client = client
+    def __init__(self, client: Client, layout: Layout) -> None:
+        self.client: Final[Client] = client
         self.layout = layout
-        self.history = History(client, Selection(layout.prefix, is_prefix=True))
+        self.history: Final[History[Client]] = History(client, Selection(layout.prefix, is_prefix=True))
 
-    def history_of(self, place: Place) -> History:
+    def history_of(self, place: Place) -> History[Client]:
         return History(self.client, Selection(self.layout.key(place), is_prefix=False))
 
     def read_pair(self, place: Place) -> KeyValue | None:

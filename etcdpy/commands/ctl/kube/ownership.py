@@ -11,14 +11,14 @@ from etcdpy.commands.ctl.kube.objects import recognize
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.cluster_client import ClusterClient
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 
 class KubernetesKeys:
     """Recognizes the keys of Kubernetes. Other programs use the prefix /registry/ too."""
 
-    def __init__(self, client: CommandClient) -> None:
+    def __init__(self, client: ClusterClient) -> None:
         self._client = client
         self._layout = Layout()
 

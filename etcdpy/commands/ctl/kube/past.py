@@ -24,6 +24,7 @@ from etcdpy.commands.ctl.kube.snapshot import temporary_pairs
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.history.changes import Findings
 lazy from etcdpy.commands.ctl.kube.archive import read_archived
 lazy from etcdpy.commands.ctl.kube.live import Registry
@@ -51,7 +52,7 @@ class Past(ABC):
         source: `history`, `backup` or `snapshot`.
     """
 
-    def __init__(self, registry: Registry, columns: str) -> None:
+    def __init__(self, registry: Registry[CommandClient], columns: str) -> None:
         self._registry = registry
         self._options = registry.client.options
         self._objects: dict[Place, KubeObject] = {}
@@ -132,7 +133,7 @@ class Past(ABC):
 class NamedPast(Past):
     """One object at the moment before its deletion."""
 
-    def __init__(self, registry: Registry, place: Place) -> None:
+    def __init__(self, registry: Registry[CommandClient], place: Place) -> None:
         super().__init__(registry, "key UNIQUE, undecoded_namespace, pair")
         self._place = place
 

@@ -17,6 +17,7 @@ from etcdpy.commands.ctl.kube.selection import needs_stop
 from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import CommandError
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.kube.decision import Decision
 lazy from etcdpy.commands.ctl.kube.live import Registry
 lazy from etcdpy.commands.ctl.kube.past import Past
@@ -54,7 +55,9 @@ class UndeleteReport(PlanReport):
     )
     is_revertible = False  # Kubernetes writes between the transactions, and a revert would undo that too
 
-    def __init__(self, registry: Registry, plan: Plan, baseline: int, past: Past, decision: Decision) -> None:
+    def __init__(
+        self, registry: Registry[CommandClient], plan: Plan, baseline: int, past: Past, decision: Decision
+    ) -> None:
         self.command = _resuming_command(registry, past)
         may_have_more = past.is_partial or bool(decision.lost_encrypted)
         has_dependents = len(past.members) > len(past.roots)
@@ -180,7 +183,7 @@ def _names_text(names: list[str]) -> str:
     return printable(", ".join(names[:NAMES_MAX])) + (", ..." if len(names) > NAMES_MAX else "")
 
 
-def _resuming_command(registry: Registry, past: Past) -> str:
+def _resuming_command(registry: Registry[CommandClient], past: Past) -> str:
     options = registry.client.options
     flags = source_flags(options, past.timeline)
     if past.deleted_at:

@@ -15,6 +15,7 @@ from etcdpy.commands.ctl.rollback.request import archive_problems, check_problem
 from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.kube.live import Registry
 lazy from etcdpy.commands.ctl.kube.objects import KubeObject
 lazy from etcdpy.operations.invocation.options import Options
@@ -82,7 +83,7 @@ def find_place(word: str, name: str, namespace: str, crds: Iterable[KubeObject])
     return Place(kind.resource, namespace if kind.is_namespaced else "", name)
 
 
-def kube_command(registry: Registry, command: str, *words: str) -> str:
+def kube_command(registry: Registry[CommandClient], command: str, *words: str) -> str:
     """Return a shell command for the same cluster and prefix."""
     if (prefix := registry.layout.prefix) != DEFAULT_PREFIX:
         words = (*words, f"--etcd-prefix={prefix.decode(errors='surrogateescape')}")

@@ -17,13 +17,14 @@ from etcdpy.commands.ctl.kube.remedies import Remedy
 from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.commands.ctl.kube.search import DeletionSearch
 lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.kube.live import Registry
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 _STORAGE: Final = (kinds.CLAIMS, kinds.VOLUMES)
 
 
-def revert_mark(registry: Registry, place: Place) -> Iterator[Remedy]:
+def revert_mark(registry: Registry[CommandClient], place: Place) -> Iterator[Remedy]:
     """Yield the way to keep a terminating claim or volume. Its finalizer has only delayed the deletion."""
     if place.resource not in _STORAGE or (pair := registry.read_pair(place)) is None:
         return
@@ -61,7 +62,9 @@ def revert_mark(registry: Registry, place: Place) -> Iterator[Remedy]:
         yield from revert_mark(registry, Place(kinds.VOLUMES, "", name))
 
 
-def revert_overwrite(registry: Registry, place: Place, moment: int, timeline: str) -> Iterator[Remedy]:
+def revert_overwrite(
+    registry: Registry[CommandClient], place: Place, moment: int, timeline: str
+) -> Iterator[Remedy]:
     """Yield the way to set an object back to a moment, or with 0, to undo its last change."""
     pair = registry.read_pair(place)
     if (
@@ -101,7 +104,9 @@ def revert_overwrite(registry: Registry, place: Place, moment: int, timeline: st
         )
 
 
-def _find_write(history: History, pair: KeyValue, is_wanted: Callable[[KeyValue], bool]) -> int:
+def _find_write(
+    history: History[CommandClient], pair: KeyValue, is_wanted: Callable[[KeyValue], bool]
+) -> int:
     """Return the revision that replaced the newest wanted version before `pair`; 0 if there is none."""
     with suppress(CompactedError):
         while pair.version > 1:

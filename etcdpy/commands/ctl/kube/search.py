@@ -14,6 +14,7 @@ from etcdpy.commands.ctl.kube.selection import is_bookkeeping
 from etcdpy.commands.ctl.kube.snapshot import search_snapshot
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.kube.archive import search_deletions
 lazy from etcdpy.commands.ctl.kube.layout import Layout, Place
 lazy from etcdpy.proto.kv_pb2 import Event, KeyValue
@@ -33,7 +34,7 @@ class DeletionSearch(ClusterChanges):
 
     def __init__(
         self,
-        history: History,
+        history: History[CommandClient],
         layout: Layout,
         *,
         with_events: bool = True,
@@ -41,6 +42,7 @@ class DeletionSearch(ClusterChanges):
     ) -> None:
         super().__init__(history, with_values=False)
         self.since_ns = 0
+        self._history: History[CommandClient] = history
         self.unreadable: dict[Place, KubeObject] = {}
         self._layout = layout
         self._with_events = with_events

@@ -10,10 +10,11 @@ from etcdpy.commands.ctl.history.changes import Findings
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.kube.search import DeletionSearch
 
 
-def search_snapshot(history: History, search: DeletionSearch) -> Findings:
+def search_snapshot(history: History[CommandClient], search: DeletionSearch) -> Findings:
     """Add the snapshot's steps to `search`. Raises CommandError."""
 
     def read_previous(key: bytes) -> KeyValue:

@@ -21,6 +21,7 @@ from etcdpy.commands.ctl.kube.selection import Version, order, select_rows, why_
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.revisions import Span
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.history.changes import Findings
 lazy from etcdpy.commands.ctl.kube.live import Registry
 
@@ -28,7 +29,7 @@ lazy from etcdpy.commands.ctl.kube.live import Registry
 class SpanPast(Past):
     """The objects whose deletions began in a span, with all that belonged to them."""
 
-    def __init__(self, registry: Registry, span: Span) -> None:
+    def __init__(self, registry: Registry[CommandClient], span: Span) -> None:
         super().__init__(registry, "key, revision, pair, UNIQUE (key, revision)")
         self._span = span
         self._span_text = f"{span.first}-{span.last}"

@@ -30,6 +30,7 @@ from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import Event, KeyValue
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.kube.layout import Layout
 lazy from etcdpy.operations.invocation.options import Options
 
@@ -58,7 +59,7 @@ def undelete(arguments: Sequence[str], options: Options) -> None:
             raise CommandError(f"{text}. {steps.UNCHANGED}") from error
 
 
-def _open_past(registry: Registry, wanted: Span | tuple[str, str], namespace: str) -> Past:
+def _open_past(registry: Registry[CommandClient], wanted: Span | tuple[str, str], namespace: str) -> Past:
     """Warn about disks first, because reading the past can be slow or fail."""
     if isinstance(wanted, Span):
         warn_about_disks(registry, namespace)
@@ -68,7 +69,7 @@ def _open_past(registry: Registry, wanted: Span | tuple[str, str], namespace: st
     return NamedPast(registry, place)
 
 
-def _run(registry: Registry, past: Past, manager: ControllerManager, options: Options) -> None:
+def _run(registry: Registry[CommandClient], past: Past, manager: ControllerManager, options: Options) -> None:
     """Decide again after each wait, because Kubernetes may have taken or deleted more in the meantime."""
     shown = None
     is_stopped = False
@@ -101,7 +102,7 @@ def _run(registry: Registry, past: Past, manager: ControllerManager, options: Op
             is_stopped = True
 
 
-def _decide(registry: Registry, past: Past, options: Options) -> tuple[int, Decision]:
+def _decide(registry: Registry[CommandClient], past: Past, options: Options) -> tuple[int, Decision]:
     baseline, live = registry.scan(past.members, past.encrypted)
     decision = decide(past.root, past.members, live, allows_unreadable=options.is_set("allow-unreadable"))
     if decision.refusal is not None:
@@ -126,7 +127,7 @@ def _decide(registry: Registry, past: Past, options: Options) -> tuple[int, Deci
     return baseline, decision
 
 
-def _find_reverts(registry: Registry, past: Past, decision: Decision) -> Iterator[Remedy]:
+def _find_reverts(registry: Registry[CommandClient], past: Past, decision: Decision) -> Iterator[Remedy]:
     for omission in decision.left_out:
         if omission.reason in (TERMINATING, "volume-deleted"):
             yield from revert_mark(registry, omission.subject.place)
@@ -136,7 +137,7 @@ def _find_reverts(registry: Registry, past: Past, decision: Decision) -> Iterato
             yield from revert_overwrite(registry, place, past.revision, past.timeline)
 
 
-def _note_second_deletions(registry: Registry, decision: Decision, returned_at: int) -> None:
+def _note_second_deletions(registry: Registry[CommandClient], decision: Decision, returned_at: int) -> None:
     """Tell an interrupted run from a finished one, after which the controllers have cleaned up."""
     search = DeletionSearch(registry.history, registry.layout, with_events=False)
     is_compacted = search.read(1, returned_at).begins_after > returned_at
@@ -157,7 +158,7 @@ def _note_second_deletions(registry: Registry, decision: Decision, returned_at: 
 
 @contextmanager
 def _planned(
-    registry: Registry, past: Past, decision: Decision, baseline: int
+    registry: Registry[CommandClient], past: Past, decision: Decision, baseline: int
 ) -> Iterator[tuple[_ObjectPlan, PlanWatch]]:
     with closing(_ObjectPlan(registry.layout)) as plan:
         for created in decision.create:

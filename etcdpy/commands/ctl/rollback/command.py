@@ -10,7 +10,6 @@ from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
-from etcdpy.commands.ctl.changes.revisions import RunRevisions
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
@@ -31,6 +30,8 @@ from etcdpy.commands.ctl.rollback.report import RevertReport, RollbackReport
 from etcdpy.commands.ctl.rollback.request import continuing_command, parse_revert, parse_selection
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import key_label
+lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 
 
@@ -47,7 +48,7 @@ def rollback(arguments: Sequence[str], options: Options) -> None:
             raise CommandError(f"{error_text(error, RollbackReport.restart_advice)}. {UNCHANGED}") from error
 
 
-def _run(history: History, plan: Plan, run: RunRevisions | None, options: Options) -> None:
+def _run(history: History[CommandClient], plan: Plan, run: RunRevisions | None, options: Options) -> None:
     if run is None:
         target, baseline, known = plan_rollback(history, plan, options)
         command = continuing_command(history.client.options, history.selection, target, baseline)
@@ -77,7 +78,7 @@ def _run(history: History, plan: Plan, run: RunRevisions | None, options: Option
         write_plan(PlanWriter(history.client, plan, watch, limits), watch, report, transactions)
 
 
-def _check_losses(history: History, plan: Plan, options: Options) -> None:
+def _check_losses(history: History[CommandClient], plan: Plan, options: Options) -> None:
     """Raise CommandError if the plan removes values that the user has probably not meant."""
     if history.selection.is_prefix and plan.count(KeyState.PENDING, WriteKind.DELETE):
         keys = (plan.keys(KeyState.PENDING, action) for action in (WriteKind.DELETE, WriteKind.CHANGE))
@@ -87,7 +88,9 @@ def _check_losses(history: History, plan: Plan, options: Options) -> None:
         raise _moved_error(history, *move)
 
 
-def _moved_error(history: History, source: bytes, key: bytes, revision: int, last: int) -> CommandError:
+def _moved_error(
+    history: History[CommandClient], source: bytes, key: bytes, revision: int, last: int
+) -> CommandError:
     name = key.removeprefix(history.selection.key)
     origin = Selection(source, is_prefix=False)
     destination = key

@@ -16,6 +16,7 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.operations.invocation.progress import Progress
 lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
+lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.rollback.archive import open_archive
 lazy from etcdpy.commands.ctl.rollback.evidence import check_selected_keys
 lazy from etcdpy.operations.invocation.options import Options
@@ -23,7 +24,9 @@ lazy from etcdpy.operations.past import ArchivedKeys, OtherHistory
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 
-def plan_revert(history: History, plan: Plan, run: RunRevisions, options: Options) -> tuple[Target, int]:
+def plan_revert(
+    history: History[CommandClient], plan: Plan, run: RunRevisions, options: Options
+) -> tuple[Target, int]:
     """Plan `--revert`. Return the target, and the revision up to which the plan knows all writes."""
     history.check_past("revert", run.last)
     if len(run.spans) > 1:
@@ -39,7 +42,7 @@ def plan_revert(history: History, plan: Plan, run: RunRevisions, options: Option
     return target, current
 
 
-def _plan_spans(history: History, plan: Plan, run: RunRevisions) -> int:
+def _plan_spans(history: History[CommandClient], plan: Plan, run: RunRevisions) -> int:
     current = history.header().revision
     try:
         with before_writing(), Progress("Comparing", in_bytes=False):
@@ -53,7 +56,7 @@ def _plan_spans(history: History, plan: Plan, run: RunRevisions) -> int:
     return current
 
 
-def plan_rollback(history: History, plan: Plan, options: Options) -> tuple[Target, int, int]:
+def plan_rollback(history: History[CommandClient], plan: Plan, options: Options) -> tuple[Target, int, int]:
     """Plan `--to-rev`, `--to-time` or `--from-snapshot`.
 
     Return the target, the baseline, and the revision up to which the plan knows all writes.
@@ -74,7 +77,9 @@ def plan_rollback(history: History, plan: Plan, options: Options) -> tuple[Targe
         return target, baseline, _record_compacted_writes(history, plan, archived)
 
 
-def _plan_from_snapshot(history: History, plan: Plan, baseline: int, options: Options) -> Target:
+def _plan_from_snapshot(
+    history: History[CommandClient], plan: Plan, baseline: int, options: Options
+) -> Target:
     """Compare the snapshot with the baseline. The two may count their revisions independently."""
     selection = history.selection
     with before_writing(), closing(SnapshotClient(options, selection.start, selection.end)) as client:
@@ -93,7 +98,9 @@ def _plan_from_snapshot(history: History, plan: Plan, baseline: int, options: Op
     return Target(revision, notes=tuple(notes))
 
 
-def _check_cluster(history: History, saved: History, revision: int, options: Options) -> Iterator[str]:
+def _check_cluster(
+    history: History[CommandClient], saved: History[CommandClient], revision: int, options: Options
+) -> Iterator[str]:
     """Refuse a snapshot that the cluster's keys do not confirm, or yield a warning if it is allowed."""
     try:
         if check_selected_keys(history, saved, revision):
@@ -113,7 +120,7 @@ def _compare(plan: Plan, thens: Iterator[KeyValue], nows: Iterator[KeyValue]) ->
                 plan.add(key, then, now)
 
 
-def _record_compacted_writes(history: History, plan: Plan, archived: ArchivedKeys) -> int:
+def _record_compacted_writes(history: History[CommandClient], plan: Plan, archived: ArchivedKeys) -> int:
     """Record the writes that a watch can no longer report. Return the revision at which one can take over."""
 
     def record_jump(earlier: Iterator[KeyValue], later: Iterator[KeyValue]) -> None:
@@ -134,7 +141,7 @@ def _record_compacted_writes(history: History, plan: Plan, archived: ArchivedKey
 
 @contextmanager
 def _open_target(
-    history: History, options: Options, revision: int
+    history: History[CommandClient], options: Options, revision: int
 ) -> Iterator[tuple[Target, ArchivedKeys | None]]:
     """Yield the target, and its keys if they come from the archive."""
     if "from-backup" in options.given:
@@ -151,7 +158,7 @@ def _open_target(
         ) from None
 
 
-def _find_baseline(history: History, target: Target, began: int, options: Options) -> int:
+def _find_baseline(history: History[CommandClient], target: Target, began: int, options: Options) -> int:
     """Return the revision after which written keys are left alone."""
     if "unchanged-since" not in options.given:
         baseline = max(began, target.revision)

@@ -15,13 +15,13 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import PermissionDenied
 from etcdpy.client.keys import FIRST_KEY
 from etcdpy.client.sync_async import run_sync
-from etcdpy.commands.ctl.changes.history import History
 from etcdpy.commands.ctl.changes.limits import may_be_restricted
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
-lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.cluster_client import ClusterClient
 
 
 class Move(NamedTuple):
@@ -69,7 +69,7 @@ def _deletions(history: History, revisions: Set[int]) -> Iterator[tuple[int, byt
                 yield event.kv.mod_revision, event.kv.key
 
 
-def _readable_ranges(client: CommandClient) -> set[tuple[bytes, bytes]]:
+def _readable_ranges(client: ClusterClient) -> set[tuple[bytes, bytes]]:
     """Return the ranges of the user's roles, because a refused read sets off an alert in an audit log."""
     everything = {(FIRST_KEY, FIRST_KEY)}
     if not (client.settings.user and may_be_restricted(client.settings)):

@@ -13,6 +13,7 @@ from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 
 class RollbackReport(PlanReport):
@@ -27,7 +28,9 @@ class RollbackReport(PlanReport):
     restart_advice = "run the command again, with --from-backup if there is an archive"
     command_heading = "This command makes exactly these changes"
 
-    def __init__(self, history: History, plan: Plan, target: Target, baseline: int, command: str) -> None:
+    def __init__(
+        self, history: History[CommandClient], plan: Plan, target: Target, baseline: int, command: str
+    ) -> None:
         super().__init__(history, plan, baseline, f"Continue with:\n  {command}")
         self.target = target
         self.command = command
@@ -91,7 +94,9 @@ class RevertReport(RollbackReport):
     }
     command_heading = "To make these changes"
 
-    def __init__(self, history: History, plan: Plan, target: Target, run: RunRevisions) -> None:
+    def __init__(
+        self, history: History[CommandClient], plan: Plan, target: Target, run: RunRevisions
+    ) -> None:
         options = history.client.options
         flags = (f"--revert={run.text}", *repeated_flags(options, target))
         command = cluster_command(options, "rollback", history.selection, *flags)

@@ -9,7 +9,6 @@ from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
-from etcdpy.commands.ctl.changes.revisions import RunRevisions
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
@@ -33,6 +32,7 @@ from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
+lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
 lazy from etcdpy.operations.invocation.options import Options
 
 
@@ -111,7 +111,7 @@ def _compare(history: History, plan: TransferPlan, options: Options) -> int:
         with Progress("Comparing", in_bytes=False):
             plan_undo(history.client, plan, span, baseline)
     except CompactedError:
-        raise _compacted_error(plan.transfer, span, history.client.options) from None
+        raise _compacted_error(plan.transfer, span, options) from None
     if plan.is_empty():
         verb = "moved" if plan.transfer.is_move else "copied"
         raise CommandError(

@@ -17,14 +17,14 @@ from etcdpy.commands.ctl.transfer.writer import has_lease_ended
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
-lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.cluster_client import ClusterClient
 
 # Maximum number of destination keys, the newest first, that `was_moved` examines. Each costs up to two reads.
 EXAMINED_KEYS_MAX: Final = 100
 
 
 def plan_transfer(
-    client: CommandClient, plan: TransferPlan, baseline: int, *, overwrites: bool, spares_locks: bool
+    client: ClusterClient, plan: TransferPlan, baseline: int, *, overwrites: bool, spares_locks: bool
 ) -> None:
     """Plan a write for each source key at the baseline. Raises CommandError or EtcdError."""
     transfer = plan.transfer
@@ -53,7 +53,7 @@ def plan_transfer(
         plan.add_write(plan_write(key, source, existing), deletion, state, existing.lease if existing else 0)
 
 
-def was_moved(client: CommandClient, transfer: Transfer, baseline: int) -> bool:
+def was_moved(client: ClusterClient, transfer: Transfer, baseline: int) -> bool:
     """Return whether one revision has written a destination key and deleted its source. Raises EtcdError."""
     history = History(client, transfer.destination)
     pairs = history.pairs(baseline, keys_only=True)
@@ -67,7 +67,7 @@ def was_moved(client: CommandClient, transfer: Transfer, baseline: int) -> bool:
     return False
 
 
-def plan_undo(client: CommandClient, plan: TransferPlan, run: RunRevisions, baseline: int) -> None:
+def plan_undo(client: ClusterClient, plan: TransferPlan, run: RunRevisions, baseline: int) -> None:
     """Plan the writes that undo a run. Keys that have changed again are conflicts. Raises EtcdError."""
     transfer = plan.transfer
     history = History(client, transfer.destination)
@@ -126,7 +126,7 @@ def _undo_state(is_undone: bool, is_intact: bool) -> KeyState:
 
 
 def _by_name(
-    client: CommandClient, states: list[tuple[Selection, int]]
+    client: ClusterClient, states: list[tuple[Selection, int]]
 ) -> Iterator[tuple[bytes, list[KeyValue | None]]]:
     """Read selections at their revisions. Yield each name in order, with its pair or None from each state."""
 

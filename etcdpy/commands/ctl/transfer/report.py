@@ -17,6 +17,7 @@ from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import hex_label, key_label
 lazy from etcdpy.client.batch_limits import Limits
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 _REPEATED_FLAGS: Final = ("include-locks", "skip-leased", "allow-any-prefix", "skip-space-check", "yes")
 
@@ -41,7 +42,7 @@ class TransferReport(PlanReport):
     restart_advice = "run the command again"
     is_revertible = False
 
-    def __init__(self, history: History, plan: TransferPlan, baseline: int) -> None:
+    def __init__(self, history: History[CommandClient], plan: TransferPlan, baseline: int) -> None:
         super().__init__(history, plan, baseline, "Run the command again to continue")
         self.resume_command = ""
         options = history.client.options
@@ -171,7 +172,7 @@ class UndoReport(TransferReport):
         KeyState.KEPT: ("existing", "only copy", "Kept, because the source is gone or had another value"),
     }
 
-    def __init__(self, history: History, plan: TransferPlan, baseline: int) -> None:
+    def __init__(self, history: History[CommandClient], plan: TransferPlan, baseline: int) -> None:
         super().__init__(history, plan, baseline)
         assert plan.transfer.reverted is not None
         self._run = plan.transfer.reverted

@@ -8,7 +8,7 @@ from etcdpy.commands.ctl.changes.plan import Change, KeyState
 from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.commands.ctl.changes.plan_watch import Attempt
-lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.cluster_client import ClusterClient
 lazy from etcdpy.commands.ctl.transfer.plan import TransferPlan
 
 
@@ -71,6 +71,6 @@ class TransferWriter(PlanWriter):
             self._plan.skip(change, state)
 
 
-def has_lease_ended(client: CommandClient, lease: int) -> bool:
+def has_lease_ended(client: ClusterClient, lease: int) -> bool:
     """Return whether a lease has expired or was revoked. Raises EtcdError."""
     return not client.try_call(rpcs.LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease)).grantedTTL
