@@ -12,9 +12,9 @@ from etcdpy.client.keys import FIRST_KEY, prefix_end
 from etcdpy.commands.ctl.range_pages import Read, read_pages
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.cluster_client import ClusterClient
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # Maximum keys per page. This bounds the response size when large values follow small ones.
 PAGE_KEYS_MAX: Final = 64
@@ -49,6 +49,10 @@ class Selection:
         """Return whether a key is selected."""
         return key.startswith(self.key) if self.is_prefix else key == self.key
 
+    def watch_request(self, after: int) -> pb.WatchCreateRequest:
+        """Return the request that watches these keys after a revision."""
+        return pb.WatchCreateRequest(key=self.start, range_end=self.end, start_revision=after + 1)
+
     def prefix_hints(self, *, has_findings: bool) -> list[str]:
         """Return a note if a single key is selected, and the user may have meant a prefix."""
         if self.is_prefix or (has_findings and not self.key.endswith(b"/")):
@@ -66,11 +70,16 @@ class Selection:
 
 
 class History[Client: ClusterClient = ClusterClient]:
-    """Reads past revisions of the selected keys from the cluster. All methods raise EtcdError."""
+    """Reads past revisions of the selected keys from the cluster. All methods raise EtcdError.
 
-    def __init__(self, client: Client, selection: Selection) -> None:
+    Args:
+        timeout: seconds for each read; by default the client's `command_timeout`.
+    """
+
+    def __init__(self, client: Client, selection: Selection, timeout: float | None = None) -> None:
         self.client: Final[Client] = client
         self.selection = selection
+        self._timeout = timeout
 
     def header(self) -> pb.ResponseHeader:
         """Return the cluster's id and its current revision, confirmed by a quorum."""
@@ -80,19 +89,19 @@ class History[Client: ClusterClient = ClusterClient]:
         """Return the status of one member."""
         return self.client.try_call(rpcs.STATUS, pb.StatusRequest())
 
-    def pairs(self, revision: int, *, keys_only: bool = False) -> Iterator[KeyValue]:
-        """Yield the keys at a revision, in order."""
+    def pairs(self, revision: int, *, keys_only: bool = False, page_keys_max: int = 0) -> Iterator[KeyValue]:
+        """Yield the keys at a revision, in order. `page_keys_max` overrides the default size of a page."""
 
         def read(request: pb.RangeRequest) -> pb.RangeResponse:
             request.revision = revision
             request.keys_only = keys_only
-            return self.client.try_call(rpcs.RANGE, request)
+            return self._range(request)
 
-        return self.selection.read(read, PAGE_NAMES_MAX if keys_only else 0)
+        return self.selection.read(read, page_keys_max or (PAGE_NAMES_MAX if keys_only else 0))
 
     def pair(self, key: bytes, revision: int) -> KeyValue | None:
         """Return any one key at a revision, or with 0, its current version."""
-        found = self.client.try_call(rpcs.RANGE, pb.RangeRequest(key=key, revision=revision)).kvs
+        found = self._range(pb.RangeRequest(key=key, revision=revision)).kvs
         return found[0] if found else None
 
     def count(self, revision: int) -> int:
@@ -100,7 +109,7 @@ class History[Client: ClusterClient = ClusterClient]:
         request = pb.RangeRequest(
             key=self.selection.start, range_end=self.selection.end, revision=revision, count_only=True
         )
-        return self.client.try_call(rpcs.RANGE, request).count
+        return self._range(request).count
 
     def has(self, revision: int) -> bool:
         """Return whether a past revision can be read."""
@@ -121,7 +130,10 @@ class History[Client: ClusterClient = ClusterClient]:
 
     def _count(self, revision: int) -> pb.RangeResponse:
         request = pb.RangeRequest(key=self.selection.start, revision=revision, count_only=True)
-        return self.client.try_call(rpcs.RANGE, request)
+        return self._range(request)
+
+    def _range(self, request: pb.RangeRequest) -> pb.RangeResponse:
+        return self.client.try_call(rpcs.RANGE, request, timeout=self._timeout)
 
 
 class Cursor:
@@ -154,15 +166,6 @@ def side_by_side(
             left_pair = next(lefts, None)
         if in_right:
             right_pair = next(rights, None)
-
-
-def net_events(earlier: Iterable[KeyValue], later: Iterable[KeyValue]) -> Iterator[Event]:
-    """Yield the last write of each key that differs between two states. A deletion lacks its revision."""
-    for key, old, new in side_by_side(earlier, later):
-        if new is None:
-            yield Event(type=Event.DELETE, kv=KeyValue(key=key))
-        elif old is None or old.mod_revision != new.mod_revision:
-            yield Event(type=Event.PUT, kv=new)
 
 
 def content(pair: KeyValue | None) -> tuple[bytes, int] | None:

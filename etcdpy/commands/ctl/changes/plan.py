@@ -5,13 +5,13 @@ compaction cannot remove the old values. The database file is private and is del
 """
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from etcdpy.commands.ctl.changes.history import side_by_side
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.kv_pb2 import Event
-lazy from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.proto.kv_pb2 import Event, KeyValue
 
 # Encoded size of one comparison and one operation, excluding the key and the value.
 OVERHEAD_BYTES: Final = 48
@@ -143,6 +143,14 @@ class Plan:
         self.set_state(number, KeyState.RESTORED if is_restored else KeyState.MODIFIED)
         return is_restored
 
+    def record_differences(self, earlier: Iterable[KeyValue], later: Iterable[KeyValue]) -> None:
+        """Record the last write of each key that differs between two states after the baseline."""
+        for key, old, new in side_by_side(earlier, later):
+            if new is None:
+                self.record(Event(type=Event.DELETE, kv=KeyValue(key=key)))
+            elif old is None or old.mod_revision != new.mod_revision:
+                self.record(Event(type=Event.PUT, kv=new))
+
     def set_state(self, number: int, state: KeyState) -> None:
         """Set the state of the change with this id."""
         self._database.execute("UPDATE changes SET state = ? WHERE id = ?", (int(state), number))
@@ -180,6 +188,11 @@ class Plan:
         """Yield the keys in the given state, in order, optionally filtered by `action`."""
         query = "SELECT key FROM changes WHERE state = ? AND action = coalesce(?, action) ORDER BY id"
         return (key for (key,) in self._database.execute(query, (state, action)))
+
+    def replaced_keys(self) -> Iterator[bytes]:
+        """Yield the keys that a pending change deletes, and then those that one overwrites."""
+        yield from self.keys(KeyState.PENDING, WriteKind.DELETE)
+        yield from self.keys(KeyState.PENDING, WriteKind.CHANGE)
 
     def values(
         self, state: KeyState, action: WriteKind

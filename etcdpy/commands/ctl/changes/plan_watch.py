@@ -18,7 +18,6 @@ from contextlib import closing
 from typing import Final, Self
 
 from etcdpy.client.errors import Code, DeadlineExceeded, EtcdError
-from etcdpy.commands.ctl.changes.history import net_events
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.resuming_watch import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
@@ -113,11 +112,8 @@ class PlanWatch:
         self._history = history
         self._client = history.client
         self._plan = plan
-        selection = history.selection
-        fragment = _needs_fragments(plan)
-        request = pb.WatchCreateRequest(
-            key=selection.start, range_end=selection.end, start_revision=baseline + 1, fragment=fragment
-        )
+        request = history.selection.watch_request(baseline)
+        request.fragment = _needs_fragments(plan)
         self._watch = ResumingWatch(history.client, request, is_raw=False)
         self._progress_revision = 0
         self._last_event_at = 0.0
@@ -208,14 +204,11 @@ def _needs_fragments(plan: Plan) -> bool:
 
 def record_later_writes(history: History, plan: Plan, baseline: int, current: int) -> None:
     """Record the writes between two revisions. `PlanWatch` might report them after the first transaction."""
-    selection = history.selection
     events = PastEvents(history)
-    request = pb.WatchCreateRequest(key=selection.start, range_end=selection.end, start_revision=baseline + 1)
-    for event in events.read([request], current):
+    for event in events.read([history.selection.watch_request(baseline)], current):
         plan.record(event)
     # The events may be incomplete, without an error. A server may have fallen silent before the last one, and
     # a compaction at exactly the watch's first revision can drop that revision's deletions. Comparing the two
     # states finds what is missing, or raises CompactedError if the baseline is gone.
     if not (events.is_confirmed and history.has(baseline)):
-        for event in net_events(history.pairs(baseline), history.pairs(current)):
-            plan.record(event)
+        plan.record_differences(history.pairs(baseline), history.pairs(current))

@@ -20,6 +20,12 @@ class Span:
     first: int
     last: int
 
+    @classmethod
+    def parse(cls, text: str) -> Span:
+        """Parse `17` or `17-20`, without checking the order. Any other text gives the span from 0 to 0."""
+        found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", text)
+        return cls(int(found[1]), int(found[2] or found[1])) if found else cls(0, 0)
+
     @property
     def before(self) -> int:
         """The revision with the old values. Revision 1 is the empty store, and 0 would mean the newest."""
@@ -37,7 +43,13 @@ class RunRevisions:
     """
 
     def __init__(self, text: str) -> None:
-        self.spans = [_parse_span(word) for word in text.split(",")]
+        self.spans = [Span.parse(word) for word in text.split(",")]
+        if not all(1 <= span.first <= span.last for span in self.spans):
+            raise CommandError(
+                "--revert must be a revision, such as 17, or the first and the last of several, "
+                "such as 17-20",
+                EXIT_BAD_ARGUMENTS,
+            )
         if any(earlier.last >= later.first for earlier, later in pairwise(self.spans)):
             raise CommandError("the revisions of --revert must be in ascending order", EXIT_BAD_ARGUMENTS)
         self.text = text
@@ -62,12 +74,3 @@ def revisions_text(own: AbstractSet[int], watched: AbstractSet[int], baseline: i
     # A watch that has failed may have missed other clients' writes, so no span leads to a later revision.
     groups += [[revision] for revision in sorted(own - watched)]
     return ",".join(f"{group[0]}-{group[-1]}" if group[0] < group[-1] else str(group[0]) for group in groups)
-
-
-def _parse_span(word: str) -> Span:
-    """Parse `17` or `17-20`. Raises CommandError."""
-    found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", word)
-    if found is None or not 1 <= int(found[1]) <= int(found[2] or found[1]):
-        text = "--revert must be a revision, such as 17, or the first and the last of several, such as 17-20"
-        raise CommandError(text, EXIT_BAD_ARGUMENTS)
-    return Span(int(found[1]), int(found[2] or found[1]))

@@ -118,6 +118,15 @@ def before_writing() -> Iterator[None]:
         raise CommandError(f"{error}. {UNCHANGED}", error.code) from error
 
 
+@contextmanager
+def planning_errors(restart_advice: str) -> Iterator[None]:
+    """Convert the errors of cluster and plan that occur before the first write to a CommandError."""
+    try:
+        yield
+    except (EtcdError, sqlite3.Error) as error:
+        raise CommandError(f"{error_text(error, restart_advice)}. {UNCHANGED}") from error
+
+
 def has_terminal() -> bool:
     return sys.stdin is not None and sys.stdin.isatty()
 

@@ -1,12 +1,11 @@
 """Runs `apply`: reads the file, compares, previews, confirms, writes and reports."""
 
-import sqlite3
 from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
 from typing import Final
 
-from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
+from etcdpy.client.errors import CompactedError, PermissionDenied
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch, record_later_writes
@@ -15,8 +14,8 @@ from etcdpy.commands.ctl.changes.steps import (
     ask,
     before_writing,
     check_sizes,
-    error_text,
     open_writing_client,
+    planning_errors,
     preview,
     refuse,
     write_plan,
@@ -43,19 +42,15 @@ def apply(arguments: Sequence[str], options: Options) -> None:
     """Write the keys of a file that differ from the cluster's."""
     check_guard_flags(options)
     target = read_target(arguments, options)
-    client = open_writing_client(options)
-    with closing(client):
+    with closing(open_writing_client(options)) as client, planning_errors(ApplyReport.restart_advice):
         history = History(client, _select(target))
-        try:
-            with closing(FilePlan(target, keeps_replaced_values=options.is_set("diff"))) as plan:
-                report, known = _compare(history, plan, options)
-                refuse(report, list(find_objections(plan, options)))
-                if options.is_set("check"):
-                    _check(report)
-                else:
-                    _run(history, report, known, options)
-        except (EtcdError, sqlite3.Error) as error:
-            raise CommandError(f"{error_text(error, ApplyReport.restart_advice)}. {UNCHANGED}") from error
+        with closing(FilePlan(target, keeps_replaced_values=options.is_set("diff"))) as plan:
+            report, known = _compare(history, plan, options)
+            refuse(report, list(find_objections(plan, options)))
+            if options.is_set("check"):
+                _check(report)
+            else:
+                _run(history, report, known, options)
 
 
 def _select(target: FileTarget) -> Selection:

@@ -2,7 +2,6 @@
 
 import sys
 from collections.abc import Collection
-from itertools import chain
 from typing import Final
 
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end, check_pruned_prefix, ends_inside_word
@@ -65,8 +64,7 @@ def check_prune(plan: FilePlan, options: Options) -> None:
     """Raise CommandError if the plan deletes keys under a prefix that looks mistyped."""
     if deleted := next(plan.keys(KeyState.PENDING, WriteKind.DELETE), None):
         prefix = plan.target.prefix
-        replaced = (plan.keys(KeyState.PENDING, action) for action in (WriteKind.DELETE, WriteKind.CHANGE))
-        check_prefix_end(prefix, chain.from_iterable(replaced), options)
+        check_prefix_end(prefix, plan.replaced_keys(), options)
         check_pruned_prefix(prefix, deleted, options, shares_key=plan.shared > 0)
 
 

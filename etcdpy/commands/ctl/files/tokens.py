@@ -1,7 +1,7 @@
 """The tokens that the YAML, JSON and TOML parsers produce."""
 
 import base64
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
@@ -61,6 +61,20 @@ def map_entries(tokens: Iterator[Token]) -> Iterator[tuple[Token, Token]]:
         if name.kind is not TokenKind.TEXT:
             raise FileError(name.line, "a name must be text; put it in quotes")
         yield name, next(tokens)
+
+
+def known_fields(
+    tokens: Iterator[Token], known: Container[str], advice: str
+) -> Iterator[tuple[Token, Token]]:
+    """Like `map_entries`, but refuse a repeated name, and an unknown one with `advice`."""
+    seen: set[str] = set()
+    for name, value in map_entries(tokens):
+        if name.text not in known:
+            raise FileError(name.line, f"unknown field {quote_name(token_bytes(name))}; {advice}")
+        if name.text in seen:
+            raise FileError(name.line, f"duplicate field {name.text}")
+        seen.add(name.text)
+        yield name, value
 
 
 def token_bytes(token: Token) -> bytes:

@@ -12,20 +12,18 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
-from itertools import chain, islice, pairwise
+from itertools import islice, pairwise
 from typing import Final
 
-from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, EtcdError
 from etcdpy.client.transport.retry import is_stream_interrupted, is_token_refused
+from etcdpy.commands.ctl.changes.history import History
 from etcdpy.commands.ctl.history.changes import Change, Findings, NewestChanges
 from etcdpy.commands.ctl.history.past_events import PastEvents
-from etcdpy.commands.ctl.range_pages import read_pages
 from etcdpy.commands.ctl.resuming_watch import RETRY_SECONDS
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.ctl.changes.history import History
 
 # The number of revisions in the first search, and its growth from one search to the next.
 FIRST_REVISIONS: Final = 256
@@ -48,6 +46,9 @@ class ClusterChanges:
     def __init__(self, history: History, *, with_values: bool, with_diffs: bool = False) -> None:
         self._history = history
         self._selection = history.selection
+        self._long_reads = History(
+            history.client, history.selection, history.client.chosen_timeout or LONG_READ_S
+        )
         self.with_values = with_values or with_diffs
         self.with_diffs = with_diffs
         self._events = PastEvents(history)
@@ -74,8 +75,7 @@ class ClusterChanges:
 
     def last_put(self, revision: int) -> int:
         """Return the revision that wrote the selected key as it was at `revision`; 0 if it did not exist."""
-        request = pb.RangeRequest(key=self._selection.key, revision=revision, keys_only=True)
-        return next((pair.mod_revision for pair in self._range(request).kvs), 0)
+        return next((pair.mod_revision for pair in self._long_reads.pairs(revision, keys_only=True)), 0)
 
     def _can_retry(self, error: EtcdError, attempts: int) -> bool:
         if attempts >= ATTEMPTS_MAX or error.code is Code.DEADLINE_EXCEEDED:
@@ -91,6 +91,10 @@ class ClusterChanges:
         last = current if last is None else last
         if after >= last:
             return Findings(last, last)
+        rows = self._read_rows(limit, after, last, current)
+        return Findings(last, after, rows, notes=[] if self._events.is_confirmed else [UNCONFIRMED])
+
+    def _read_rows(self, limit: int, after: int, last: int, current: int) -> list[Change]:
         revisions = max(FIRST_REVISIONS, limit)
         while True:
             start = max(after, last - revisions)
@@ -100,15 +104,14 @@ class ClusterChanges:
                 break
             revisions *= GROWTH
         self._read_deletions(changes, start, last, current, created, sample)
-        rows = list(map(self._add_previous, changes.rows()))
-        return Findings(last, after, rows, notes=[] if self._events.is_confirmed else [UNCONFIRMED])
+        return list(map(self._add_previous, changes.rows()))
 
     def _add_previous(self, change: Change) -> Change:
         """Read the value before a row. A watch with `prev_kv` would also send those of all other changes."""
         if not self.with_diffs or change.count > 1:
             return change
-        found = self._range(pb.RangeRequest(key=change.key, revision=change.revision - 1)).kvs
-        return replace(change, previous=found[0].value) if found else change
+        found = self._long_reads.pair(change.key, change.revision - 1)
+        return change if found is None else replace(change, previous=found.value)
 
     def _read_puts(
         self, changes: NewestChanges, after: int, last: int, current: int
@@ -137,7 +140,7 @@ class ClusterChanges:
     def _read_deletions(
         self, changes: NewestChanges, after: int, last: int, current: int, created: int, sample: list[bytes]
     ) -> None:
-        left = self._count(after) + created - self._count(current)
+        left = self._long_reads.count(after) + created - self._long_reads.count(current)
         if not left:
             return
         selection = self._selection
@@ -170,22 +173,5 @@ class ClusterChanges:
 
     def _sample_keys(self, revision: int) -> Iterator[bytes]:
         """Yield every `PART_KEYS`th of the selected keys at a revision."""
-
-        def read(request: pb.RangeRequest) -> pb.RangeResponse:
-            request.revision = revision
-            request.keys_only = True
-            return self._range(request)
-
-        pairs = chain.from_iterable(read_pages(read, self._selection.key, PART_KEYS))
+        pairs = self._long_reads.pairs(revision, keys_only=True, page_keys_max=PART_KEYS)
         return (pair.key for pair in islice(pairs, PART_KEYS, None, PART_KEYS))
-
-    def _count(self, revision: int) -> int:
-        start = self._selection.start
-        end = self._selection.end
-        return self._range(
-            pb.RangeRequest(key=start, range_end=end, revision=revision, count_only=True)
-        ).count
-
-    def _range(self, request: pb.RangeRequest) -> pb.RangeResponse:
-        client = self._history.client
-        return client.try_call(rpcs.RANGE, request, timeout=client.chosen_timeout or LONG_READ_S)

@@ -1,7 +1,6 @@
 """Validates the command lines of `kube`, and builds those that the output suggests."""
 
 import posixpath
-import re
 from collections.abc import Iterable, Sequence
 
 from etcdpy.commands.ctl.changes.history import Selection
@@ -49,8 +48,7 @@ def parse_object(arguments: Sequence[str], options: Options) -> tuple[str, str]:
 
 def parse_revisions(arguments: Sequence[str], options: Options) -> Span:
     """Check the command line of `undelete --revisions`. Raises CommandError."""
-    found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", options.text("revisions").strip())
-    span = Span(int(found[1]), int(found[2] or found[1])) if found else Span(0, 0)
+    span = Span.parse(options.text("revisions").strip())
     is_piped = has_snapshot(options) and is_present(path := snapshot_path(options)) and not is_file(path)
     problems = (
         (bool(arguments), "--revisions takes no KIND/NAME; -n selects a namespace"),

@@ -5,16 +5,15 @@ from contextlib import closing
 from functools import partial
 
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError
-from etcdpy.commands.ctl.history.changes import Findings
-from etcdpy.commands.ctl.history.cluster import UNCONFIRMED, ClusterChanges
+from etcdpy.commands.ctl.history.cluster import ClusterChanges
 from etcdpy.commands.ctl.history.report import gap_text
 from etcdpy.commands.ctl.kube.deletions import Deletion, Step, pair_steps, read_step
 from etcdpy.commands.ctl.kube.objects import KubeObject, read_object
 from etcdpy.commands.ctl.kube.selection import is_bookkeeping
 from etcdpy.commands.ctl.kube.snapshot import search_snapshot
-from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.history.changes import Change, Findings
 lazy from etcdpy.commands.ctl.kube.archive import search_deletions
 lazy from etcdpy.commands.ctl.kube.layout import Layout, Place
 lazy from etcdpy.proto.kv_pb2 import Event, KeyValue
@@ -80,19 +79,13 @@ class DeletionSearch(ClusterChanges):
             self.unreadable[place] = subject
         return subject
 
-    def _search(self, _limit: int, after: int, last: int | None) -> Findings:
-        after = max(after, self._history.oldest_revision())
-        last = self._history.header().revision if last is None else last
-        if after >= last:
-            return Findings(last, last)
-        start = self._selection.start
-        end = self._selection.end
-        request = pb.WatchCreateRequest(
-            key=start, range_end=end, start_revision=after + 1, prev_kv=True, fragment=True
-        )
+    def _read_rows(self, _limit: int, after: int, last: int, _current: int) -> list[Change]:
+        request = self._selection.watch_request(after)
+        request.prev_kv = True
+        request.fragment = True
         with closing(self._events.read([request], last)) as events:
             self.add(self.find_step(event.kv, partial(_previous, event)) for event in events)
-        return Findings(last, after, notes=[] if self._events.is_confirmed else [UNCONFIRMED])
+        return []
 
 
 def _previous(event: Event) -> KeyValue:

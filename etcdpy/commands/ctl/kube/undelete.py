@@ -1,11 +1,9 @@
 """Runs the steps of `kube undelete`: read, decide, preview, confirm, wait for the stop, and write."""
 
-import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import Final
 
-from etcdpy.client.errors import EtcdError
 from etcdpy.commands.ctl.changes import steps
 from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE
 from etcdpy.commands.ctl.changes.plan import Plan
@@ -43,7 +41,8 @@ def undelete(arguments: Sequence[str], options: Options) -> None:
     parse = parse_revisions if "revisions" in options.given else parse_object
     wanted = parse(arguments, options)
     layout = parse_layout(options)
-    with closing(steps.open_writing_client(options)) as client:
+    advice = UndeleteReport.restart_advice
+    with closing(steps.open_writing_client(options)) as client, steps.planning_errors(advice):
         registry = Registry(client, layout)
         try:
             manager = ControllerManager(registry)
@@ -54,9 +53,6 @@ def undelete(arguments: Sequence[str], options: Options) -> None:
         except Refusal as refusal:
             lines = f"{refusal}. {steps.UNCHANGED}", *map(str, refusal.remedies)
             raise CommandError("\n".join(lines)) from None
-        except (EtcdError, sqlite3.Error) as error:
-            text = steps.error_text(error, UndeleteReport.restart_advice)
-            raise CommandError(f"{text}. {steps.UNCHANGED}") from error
 
 
 def _open_past(registry: Registry[CommandClient], wanted: Span | tuple[str, str], namespace: str) -> Past:

@@ -1,11 +1,8 @@
 """Runs the steps of `rollback`: compare, preview, confirm, write and report."""
 
-import sqlite3
 from collections.abc import Sequence
 from contextlib import closing
-from itertools import chain
 
-from etcdpy.client.errors import EtcdError
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
@@ -15,8 +12,8 @@ from etcdpy.commands.ctl.changes.steps import (
     ask,
     before_writing,
     end_dry_run,
-    error_text,
     open_writing_client,
+    planning_errors,
     preview,
     refuse,
     write_plan,
@@ -39,13 +36,10 @@ def rollback(arguments: Sequence[str], options: Options) -> None:
     """Restore the selected keys to their state at the target revision, or undo some revisions."""
     selection = parse_selection(arguments, options)
     run = parse_revert(options)
-    with closing(open_writing_client(options)) as client:
+    with closing(open_writing_client(options)) as client, planning_errors(RollbackReport.restart_advice):
         history = History(client, selection)
-        try:
-            with closing(Plan(keeps_replaced_values=options.is_set("diff"))) as plan:
-                _run(history, plan, run, options)
-        except (EtcdError, sqlite3.Error) as error:
-            raise CommandError(f"{error_text(error, RollbackReport.restart_advice)}. {UNCHANGED}") from error
+        with closing(Plan(keeps_replaced_values=options.is_set("diff"))) as plan:
+            _run(history, plan, run, options)
 
 
 def _run(history: History[CommandClient], plan: Plan, run: RunRevisions | None, options: Options) -> None:
@@ -81,9 +75,8 @@ def _run(history: History[CommandClient], plan: Plan, run: RunRevisions | None, 
 def _check_losses(history: History[CommandClient], plan: Plan, options: Options) -> None:
     """Raise CommandError if the plan removes values that the user has probably not meant."""
     if history.selection.is_prefix and plan.count(KeyState.PENDING, WriteKind.DELETE):
-        keys = (plan.keys(KeyState.PENDING, action) for action in (WriteKind.DELETE, WriteKind.CHANGE))
         with before_writing():
-            check_prefix_end(history.selection.key, chain.from_iterable(keys), options)
+            check_prefix_end(history.selection.key, plan.replaced_keys(), options)
     if not options.is_set("discard-moved") and (move := find_lost_move(history, plan)):
         raise _moved_error(history, *move)
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
 from etcdpy.client.errors import CompactedError
-from etcdpy.commands.ctl.changes.history import History, content, net_events, side_by_side
+from etcdpy.commands.ctl.changes.history import History, content, side_by_side
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, before_writing
 from etcdpy.commands.ctl.from_snapshot import SnapshotClient
@@ -122,16 +122,11 @@ def _compare(plan: Plan, thens: Iterator[KeyValue], nows: Iterator[KeyValue]) ->
 
 def _record_compacted_writes(history: History[CommandClient], plan: Plan, archived: ArchivedKeys) -> int:
     """Record the writes that a watch can no longer report. Return the revision at which one can take over."""
-
-    def record_jump(earlier: Iterator[KeyValue], later: Iterator[KeyValue]) -> None:
-        for event in net_events(earlier, later):
-            plan.record(event)
-
-    end = archived.replay_rest(plan.record, record_jump)
+    end = archived.replay_rest(plan.record, plan.record_differences)
     if history.has(end):
         return end
     current = history.header().revision
-    record_jump(archived.pairs(), history.pairs(current))
+    plan.record_differences(archived.pairs(), history.pairs(current))
     sys.stderr.write(
         f"Warning: the replay has ended at revision {end}, which the cluster has compacted. "
         "A key that was created and deleted again after it counts as unchanged.\n"

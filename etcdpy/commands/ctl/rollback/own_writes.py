@@ -15,7 +15,6 @@ from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.rollback.merge import merge_key
 from etcdpy.operations.invocation.errors import CommandError
-from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
 
 
@@ -36,10 +35,7 @@ def merge_own_writes(history: History, plan: Plan, run: RunRevisions, current: i
 
 def _revisions_by_key(history: History, run: RunRevisions) -> Iterator[tuple[bytes, list[int]]]:
     """Yield each key that was written from the run's first revision to its last, in order."""
-    selection = history.selection
-    request = pb.WatchCreateRequest(
-        key=selection.start, range_end=selection.end, start_revision=run.before + 1
-    )
+    request = history.selection.watch_request(run.before)
     past = PastEvents(history)
     with closing(sqlite3.connect("")) as database, closing(past.read([request], run.last)) as events:
         database.executescript("PRAGMA journal_mode = OFF; CREATE TABLE writes (key, revision)")

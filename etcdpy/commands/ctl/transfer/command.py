@@ -1,21 +1,19 @@
 """Runs `cp` and `mv`: compares, previews, confirms, writes and reports."""
 
-import sqlite3
 from collections.abc import Sequence
 from contextlib import closing
 
-from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
+from etcdpy.client.errors import CompactedError, PermissionDenied
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
 from etcdpy.commands.ctl.changes.steps import (
-    UNCHANGED,
     ask,
     before_writing,
     end_dry_run,
-    error_text,
     open_writing_client,
+    planning_errors,
     preview,
     write_plan,
 )
@@ -76,16 +74,13 @@ def _parse(arguments: Sequence[str], options: Options, *, is_move: bool) -> Tran
 
 
 def _run(transfer: Transfer, options: Options) -> None:
-    with closing(open_writing_client(options)) as client:
+    with closing(open_writing_client(options)) as client, planning_errors(TransferReport.restart_advice):
         history = History(client, transfer.direction[1])
-        try:
-            with closing(TransferPlan(transfer)) as plan:
-                with before_writing():
-                    baseline = _compare(history, plan, options)
-                report_type = UndoReport if transfer.reverted else TransferReport
-                _write(report_type(history, plan, baseline), options)
-        except (EtcdError, sqlite3.Error) as error:
-            raise CommandError(f"{error_text(error, TransferReport.restart_advice)}. {UNCHANGED}") from error
+        with closing(TransferPlan(transfer)) as plan:
+            with before_writing():
+                baseline = _compare(history, plan, options)
+            report_type = UndoReport if transfer.reverted else TransferReport
+            _write(report_type(history, plan, baseline), options)
 
 
 def _compare(history: History, plan: TransferPlan, options: Options) -> int:

@@ -11,8 +11,8 @@ from etcdpy.commands.ctl.files.tokens import (
     TokenKind,
     base64_bytes,
     is_null,
+    known_fields,
     map_entries,
-    quote_name,
     token_bytes,
 )
 from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
@@ -63,12 +63,7 @@ class _Parser:
         if root.kind is not TokenKind.MAP:
             raise FileError(root.line, f"expected the fields prefix and keys; {syntax_hint(root.text)}")
         seen: set[str] = set()
-        for name, value in map_entries(self._tokens):
-            if name.text not in _FIELDS:
-                problem = f"unknown field {quote_name(token_bytes(name))}"
-                raise FileError(name.line, f"{problem}; keys belong under the field keys, indented")
-            if name.text in seen:
-                raise FileError(name.line, f"duplicate field {name.text}")
+        for name, value in known_fields(self._tokens, _FIELDS, "keys belong under the field keys, indented"):
             seen.add(name.text)
             if name.text != "prefix":
                 self._read_keys(name.text, value)

@@ -9,8 +9,7 @@ from etcdpy.commands.ctl.files.tokens import (
     Token,
     TokenKind,
     base64_bytes,
-    map_entries,
-    quote_name,
+    known_fields,
     token_bytes,
 )
 from etcdpy.commands.ctl.wording import count_text
@@ -112,14 +111,7 @@ def _fields(tokens: Iterator[Token], start: Token, known: tuple[str, ...]) -> It
     """Yield each field of the object that begins with `start`, with the first token of its value."""
     if start.kind is not TokenKind.MAP:
         raise FileError(start.line, f"expected an object with the fields {', '.join(known)}")
-    seen: set[str] = set()
-    for name, value in map_entries(tokens):
-        if name.text not in known:
-            problem = f"unknown field {quote_name(token_bytes(name))}"
-            raise FileError(name.line, f"{problem}; the fields here are {', '.join(known)}")
-        if name.text in seen:
-            raise FileError(name.line, f"duplicate field {name.text}")
-        seen.add(name.text)
+    for name, value in known_fields(tokens, known, f"the fields here are {', '.join(known)}"):
         yield name.text, value
 
 
