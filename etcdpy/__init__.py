@@ -4,6 +4,7 @@ Programs use `client`, `embed` and `testing`. The parts, from the top; each impo
 
     commands            etcdpy, etcdpyctl, etcdpyutl and the proxies
     testing             pytest fixtures, clusters of processes, network faults
+    tools               the logic of `apply`, `rollback`, `cp`, `history`, `kube` and `auth apply`
     embed               assembles a running member from the parts below
     operations          what a member can run without: backup, --join, doctor, console, tracing
     api, client         the client port and the peer port; the client library

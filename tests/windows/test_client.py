@@ -14,6 +14,7 @@ import pytest
 import etcdpy.client
 import etcdpy.commands.ctl
 import etcdpy.testing
+import etcdpy.tools
 from etcdpy.foundation.systems import processes
 from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
@@ -89,7 +90,7 @@ def write_batch_file(path, program):
 
 
 def test_all_modules_can_be_imported():
-    for package in (etcdpy.client, etcdpy.commands.ctl, etcdpy.testing):
+    for package in (etcdpy.client, etcdpy.commands.ctl, etcdpy.testing, etcdpy.tools):
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
             assert importlib.import_module(module.name)
 

@@ -1,4 +1,4 @@
-"""The `etcdpyctl` command, which is compatible with `etcdctl`.
+"""The `etcdpyctl` command, which is compatible with `etcdctl`. `etcdpy.tools` has the logic of its additions.
 
 main                    the entry point, which reports errors and returns the exit code
 commands                the command tree, with `flags` and `help_texts`; read it first
@@ -6,7 +6,7 @@ client                  the connection, set up from flags and `ETCDCTL_*`; `conn
 contexts                replaces those variables with the file of `--context`
 responses               the output of each response, with `json_format` and `fields_format`
 printer                 prints an output in the format chosen by `--write-out`
-streams                 resumable watches and lease renewals that expose raw server responses
+streams                 lease renewals that expose raw server responses
 printed_commands        builds each command that an output suggests
 kv, txn, watch, lease   `get`, `put`, `del` and `compaction`; the commands of the same names
 cluster, endpoint       `member`, `move-leader` and `downgrade`; `endpoint` and `defrag`
@@ -17,7 +17,7 @@ usage, top, doctor      etcdpy's reports; `usage_text` and `doctor_text` format 
 backup, rollback/       etcdpy's `backup now` and `rollback`
 files/, listing         etcdpy's `dump` and `apply`; `ls`
 access/                 etcdpy's `auth dump` and `auth apply`
-changes/                previews and writes the changes of `rollback`, `apply`, `cp` and `mv`
+changes/                previews and reports the changes of `rollback`, `apply`, `cp` and `mv`
 history/, edit/         etcdpy's `history` and `edit`
 find, transfer/         etcdpy's `find`; `cp` and `mv`
 scan                    prints what `dump` and `find` read at one revision

@@ -8,9 +8,9 @@ import os
 from etcdpy.client.contexts import find_context, read_context
 from etcdpy.client.etcdctl_settings import VARIABLE_PREFIX, variable_name
 from etcdpy.commands.ctl import flags
-from etcdpy.commands.ctl.files.source import file_errors
 from etcdpy.foundation.text_input import FileError
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.tools.files.source import file_errors
 
 
 def load_context(name: str) -> None:

@@ -9,13 +9,13 @@ from functools import partial
 from typing import IO, Final
 
 from etcdpy.client.errors import PermissionDenied
-from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.from_snapshot import open_prefix_reader
 from etcdpy.commands.ctl.scan import print_scan
 from etcdpy.commands.ctl.usage import ScanProgress
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import CommandError, NothingFound
 from etcdpy.state.usage.labels import hex_label, key_label
+from etcdpy.tools.history.keys import History, Selection
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 

@@ -21,11 +21,11 @@ from etcdpy.commands.ctl.client import (
 )
 from etcdpy.commands.ctl.mirror_writer import MirrorWriter
 from etcdpy.commands.ctl.printer import write
-from etcdpy.commands.ctl.resuming_watch import ResumingWatch
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.tools.resuming_watch import ResumingWatch
 lazy from etcdpy.operations.invocation.options import Options
 
 PAGE_KEYS: Final = 1000

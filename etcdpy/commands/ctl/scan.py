@@ -8,8 +8,8 @@ from etcdpy.client.errors import CompactedError
 from etcdpy.commands.ctl.client import command_errors
 from etcdpy.commands.ctl.printer import write
 from etcdpy.operations.invocation.errors import CommandError
-lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.tools.history.keys import History
 
 type Store = Callable[[History, int, IO[bytes]], int]
 

@@ -14,9 +14,9 @@ from typing import Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
 from etcdpy.client.keys import FIRST_KEY
-from etcdpy.commands.ctl.range_pages import Read, read_pages
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.sums import UsageSums
+from etcdpy.tools.range_pages import Read, read_pages
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
 

@@ -17,7 +17,6 @@ from etcdpy.commands.commandline.parser import parse_flags
 from etcdpy.commands.ctl import flags, responses
 from etcdpy.commands.ctl.client import CommandClient, go_error_text, open_client
 from etcdpy.commands.ctl.printer import write
-from etcdpy.commands.ctl.resuming_watch import ResumingWatch
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.systems.process_groups import run_while
@@ -33,6 +32,7 @@ from etcdpy.operations.invocation.errors import (
 )
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.tools.resuming_watch import ResumingWatch
 lazy from etcdpy.operations.invocation.options import Options
 
 BAD_ARGUMENT_COUNT: Final = "bad number of arguments"

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 import google_crc32c
 
-from etcdpy.commands.ctl.kube.layout import Layout
-from etcdpy.commands.ctl.kube.objects import read_object
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.protobuf import encode_varint
+from etcdpy.tools.kube.layout import Layout
+from etcdpy.tools.kube.objects import read_object
 
 if TYPE_CHECKING:
     from collections.abc import Callable

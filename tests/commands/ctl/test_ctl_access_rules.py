@@ -5,12 +5,6 @@ import sys
 
 import pytest
 
-from etcdpy.commands.ctl.access import parsing
-from etcdpy.commands.ctl.access.accounts import ALL_KEYS, READ, WRITE, Accounts, Keys
-from etcdpy.commands.ctl.access.cluster import Reading, build_requests
-from etcdpy.commands.ctl.access.document import yaml_lines
-from etcdpy.commands.ctl.access.parsing import AccessFile
-from etcdpy.commands.ctl.access.plan import NoSafeOrder, find_changes, order_changes
 from etcdpy.foundation.paths import SMALL_FILE_BYTES_MAX
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
@@ -18,6 +12,12 @@ from etcdpy.state.auth import AuthInfo
 from etcdpy.state.auth.errors import PermissionDenied
 from etcdpy.state.auth.store import AuthStore
 from etcdpy.state.auth.tokens import Tokens
+from etcdpy.tools.access import parsing
+from etcdpy.tools.access.accounts import ALL_KEYS, READ, WRITE, Accounts, Keys
+from etcdpy.tools.access.cluster import Reading, build_requests
+from etcdpy.tools.access.document import yaml_lines
+from etcdpy.tools.access.parsing import AccessFile
+from etcdpy.tools.access.plan import NoSafeOrder, find_changes, order_changes
 from tests.support.memory_buckets import MemoryBuckets
 
 pytestmark = pytest.mark.land

@@ -16,11 +16,13 @@ from etcdpy.client.batch_limits import Limits
 from etcdpy.client.errors import Code, DeadlineExceeded
 from etcdpy.client.keys import prefix
 from etcdpy.commands.ctl import listing, scan
-from etcdpy.commands.ctl.changes import steps, writer
-from etcdpy.commands.ctl.changes.history import History
+from etcdpy.commands.ctl.changes import steps
 from etcdpy.commands.ctl.client import CommandClient
-from etcdpy.commands.ctl.files import apply, key_file
-from etcdpy.commands.ctl.resuming_watch import RETRY_SECONDS
+from etcdpy.commands.ctl.files import apply
+from etcdpy.tools.changes import writer
+from etcdpy.tools.files import key_file
+from etcdpy.tools.history.keys import History
+from etcdpy.tools.resuming_watch import RETRY_SECONDS
 from tests.commands.ctl import file_scene
 from tests.commands.ctl.file_scene import OPERATIONS, REQUEST_BYTES, TWENTY, FileScene
 from tests.commands.ctl.odd_keys import odd_pairs
@@ -406,7 +408,7 @@ def test_pipes(scene, monkeypatch):
     with subprocess.Popen(source, **piped) as dumping:
         dumping.stdout.close()
         assert (dumping.stderr.read(), dumping.wait()) == (b"", -signal.SIGPIPE)
-    monkeypatch.setattr("etcdpy.commands.ctl.files.source.FILE_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr("etcdpy.tools.files.source.FILE_BYTES_MAX", 1 << 20)
     scene.ctl("apply", "/dev/zero", code=3)
     assert "too large" in scene.errors
 

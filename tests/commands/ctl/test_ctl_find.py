@@ -8,9 +8,9 @@ import pytest
 from etcdpy.client import rpcs
 from etcdpy.client.errors import Code, DeadlineExceeded
 from etcdpy.commands.ctl import scan
-from etcdpy.commands.ctl.changes import history
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.tools.history import keys as history
 from tests.commands.ctl.file_scene import REQUEST_BYTES, TWENTY, FileScene, served  # noqa: F401
 from tests.commands.ctl.odd_keys import odd_pairs
 from tests.support.terminal import terminal

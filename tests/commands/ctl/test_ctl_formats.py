@@ -9,15 +9,15 @@ import yaml
 
 from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl.commands import ROOT
-from etcdpy.commands.ctl.files import key_file
-from etcdpy.commands.ctl.files.formats import folder, tree
-from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, SizeLimit
-from etcdpy.commands.ctl.files.key_file import parse_key_file, read_key_file
 from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.foundation import env_file
 from etcdpy.foundation.text_input import FileError
 from etcdpy.foundation.yaml_events import LEVELS_MAX
 from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.tools.files import key_file
+from etcdpy.tools.files.formats import folder, tree
+from etcdpy.tools.files.formats.content import FILE_BYTES_MAX, SizeLimit
+from etcdpy.tools.files.key_file import parse_key_file, read_key_file
 from tests.deploy.manifests import DEPLOY
 
 VALUES = {b"db/port": b"010", b"motd": "gr\u00fc\u00df\n%USER".encode(), b"none": b""}

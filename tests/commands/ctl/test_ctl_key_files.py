@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 
 from etcdpy.commands.ctl.changes import diff
 from etcdpy.commands.ctl.changes.diff import diff_lines
-from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX
-from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
-from etcdpy.commands.ctl.files.key_file import parse_key_file, read_key_file
-from etcdpy.commands.ctl.files.yaml_output import yaml_parts
 from etcdpy.foundation.text_input import FileError
 from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.tools.files.formats.content import FILE_BYTES_MAX
+from etcdpy.tools.files.json_output import escape_for_terminal, json_parts
+from etcdpy.tools.files.key_file import parse_key_file, read_key_file
+from etcdpy.tools.files.yaml_output import yaml_parts
 from tests.commands.ctl.odd_keys import ODD_TEXTS
 
 pytestmark = pytest.mark.land

@@ -12,10 +12,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from etcdpy.commands.ctl.changes.history import History
-from etcdpy.commands.ctl.history.past_events import PastEvents
-from etcdpy.commands.ctl.kube import controllers, live
+from etcdpy.commands.ctl.kube import controllers
 from etcdpy.operations.backup import store_reader
+from etcdpy.tools.history.keys import History
+from etcdpy.tools.history.past_events import PastEvents
+from etcdpy.tools.kube import live
 from tests.commands.ctl import kube_scene
 from tests.commands.ctl.kube_objects import (
     CLAIM,

@@ -4,9 +4,9 @@ import tracemalloc
 
 import pytest
 
-from etcdpy.commands.ctl.kube.compression import EXPANDED_BYTES_MAX, expand
-from etcdpy.commands.ctl.kube.documents import Malformed
-from etcdpy.commands.ctl.kube.objects import read_generation, read_managers
+from etcdpy.tools.kube.compression import EXPANDED_BYTES_MAX, expand
+from etcdpy.tools.kube.documents import Malformed
+from etcdpy.tools.kube.objects import read_generation, read_managers
 from tests.commands.ctl import kube_scene
 from tests.commands.ctl.kube_objects import (
     CLAIM,

@@ -5,15 +5,15 @@ import random
 
 import pytest
 
-from etcdpy.commands.ctl.kube.decision import Live, decide
-from etcdpy.commands.ctl.kube.deletions import Step, choose_deletion, group_deletions, is_routine, pair_steps
 from etcdpy.commands.ctl.kube.in_history import metadata_lines
-from etcdpy.commands.ctl.kube.layout import Layout
-from etcdpy.commands.ctl.kube.objects import read_object, recognize
 from etcdpy.commands.ctl.kube.request import find_place
-from etcdpy.commands.ctl.kube.selection import needs_stop, select
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.tools.kube.decision import Live, decide
+from etcdpy.tools.kube.deletions import Step, choose_deletion, group_deletions, is_routine, pair_steps
+from etcdpy.tools.kube.layout import Layout
+from etcdpy.tools.kube.objects import read_object, recognize
+from etcdpy.tools.kube.selection import needs_stop, select
 from tests.commands.ctl.kube_objects import (
     CLAIM,
     CRD,

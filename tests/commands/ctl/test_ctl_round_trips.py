@@ -9,9 +9,7 @@ import pytest
 from etcdpy.client import op, prefix, rpcs
 from etcdpy.client.errors import TEXT_COMPACTED, Code, PermissionDenied
 from etcdpy.commands.commandline.parser import parse
-from etcdpy.commands.ctl import mirror, resuming_watch
-from etcdpy.commands.ctl.changes import limits
-from etcdpy.commands.ctl.changes.plan import Change, WriteKind
+from etcdpy.commands.ctl import mirror
 from etcdpy.commands.ctl.client import CommandClient, open_client
 from etcdpy.commands.ctl.main import ROOT
 from etcdpy.commands.ctl.main import run_command as etcdpyctl
@@ -20,6 +18,9 @@ from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.servers import Servers
+from etcdpy.tools import resuming_watch
+from etcdpy.tools.changes import limits
+from etcdpy.tools.changes.plan import Change, WriteKind
 from tests.operations.backup.rolling_back import PATIENT
 from tests.support.waiting import eventually
 

@@ -28,7 +28,7 @@ ROOT, ALICE = f"--user=root:{PASSWORD}", f"--user=alice:{PASSWORD}"
 # The program, with a statement that runs before each transaction.
 DISTURBED = """
 import os, signal, sys
-from etcdpy.commands.ctl.changes.writer import PlanWriter
+from etcdpy.tools.changes.writer import PlanWriter
 from etcdpy.commands.ctl.main import run
 
 def close(descriptor):

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.commands.ctl.files.key_file import parse_key_file
 from etcdpy.foundation.text_input import FileError
 from etcdpy.testing.ports import free_ports
+from etcdpy.tools.files.key_file import parse_key_file
 from tests.support.programs import clean_environment, conda_program
 from tests.support.server import Server
 from tests.support.waiting import eventually

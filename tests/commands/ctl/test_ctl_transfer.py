@@ -15,12 +15,13 @@ import pytest
 from etcdpy.client import Client, rpcs
 from etcdpy.client.errors import Code, CompactedError, DeadlineExceeded
 from etcdpy.client.keys import prefix
-from etcdpy.commands.ctl.changes import steps, writer
+from etcdpy.commands.ctl.changes import steps
 from etcdpy.commands.ctl.changes.report import ASKED_KEYS_MAX
-from etcdpy.commands.ctl.changes.revisions import revisions_text
-from etcdpy.commands.ctl.resuming_watch import RETRY_SECONDS
-from etcdpy.commands.ctl.transfer import comparison
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.tools.changes import writer
+from etcdpy.tools.changes.revisions import revisions_text
+from etcdpy.tools.resuming_watch import RETRY_SECONDS
+from etcdpy.tools.transfer import comparison
 from tests.commands.ctl.file_scene import OPERATIONS, REQUEST_BYTES, FileScene, served  # noqa: F401
 from tests.commands.ctl.odd_keys import odd_pairs
 from tests.operations.backup.rolling_back import PATIENT
@@ -400,8 +401,8 @@ def test_the_advice_of_an_undo_keeps_what_was_written_after_it(scene):
 
 
 def test_the_advice_of_an_undo_reaches_all_missing_keys_that_an_argument_can_name(scene, monkeypatch):
-    for module in ("plan", "report"):
-        monkeypatch.setattr(f"etcdpy.commands.ctl.transfer.{module}.MISSING_KEYS_MAX", 2)
+    for module in ("tools.transfer.plan", "commands.ctl.transfer.report"):
+        monkeypatch.setattr(f"etcdpy.{module}.MISSING_KEYS_MAX", 2)
     names = ("\0", "0", "1", "2")
     scene.put({f"a/{name}": "moved" for name in names})
     output = scene.transfer("mv")

@@ -8,11 +8,11 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.commands.ctl.files import yaml_aliases
-from etcdpy.commands.ctl.files.formats.content import WARNED_NAMES_MAX
-from etcdpy.commands.ctl.files.key_file import parse_key_file
 from etcdpy.foundation.text_input import FileError
 from etcdpy.foundation.yaml_events import LEVELS_MAX
+from etcdpy.tools.files import yaml_aliases
+from etcdpy.tools.files.formats.content import WARNED_NAMES_MAX
+from etcdpy.tools.files.key_file import parse_key_file
 from tests.support.alias_bombs import BOMBS
 
 pytestmark = pytest.mark.land

@@ -9,12 +9,12 @@ import pytest
 
 from etcdpy.client import Client, op, rpcs
 from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace
-from etcdpy.commands.ctl.changes import writer
-from etcdpy.commands.ctl.changes.plan import KeyState, Plan
-from etcdpy.commands.ctl.history.past_events import PastEvents
-from etcdpy.commands.ctl.rollback.merge import merge
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.tools.changes import writer
+from etcdpy.tools.changes.plan import KeyState, Plan
+from etcdpy.tools.history.past_events import PastEvents
+from etcdpy.tools.rollback.merge import merge
 from tests.commands.ctl.file_scene import LOW, TWENTY
 from tests.commands.ctl.undoing import UndoScene
 from tests.operations.backup.histories import history, history_text

@@ -7,8 +7,6 @@ import signal
 
 from etcdpy.client import rpcs
 from etcdpy.client.keys import prefix
-from etcdpy.commands.ctl import resuming_watch
-from etcdpy.commands.ctl.changes import writer
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.commands.ctl.connection_log import write_causes
 from etcdpy.commands.ctl.main import run_command
@@ -16,6 +14,8 @@ from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.tools import resuming_watch
+from etcdpy.tools.changes import writer
 from tests.support.waiting import eventually
 
 # A single etcd waits for an election timeout before it serves.

@@ -13,14 +13,14 @@ import pytest
 from etcdpy.client import Client, op
 from etcdpy.client.errors import Code, CompactedError, Unavailable
 from etcdpy.commands.commandline.parser import parse
-from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.client import open_client
 from etcdpy.commands.ctl.commands import ROOT
-from etcdpy.commands.ctl.history import cluster, past_events
-from etcdpy.commands.ctl.history.changes import NewestChanges
 from etcdpy.commands.ctl.main import run_command
-from etcdpy.commands.ctl.resuming_watch import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.tools.history import cluster, past_events
+from etcdpy.tools.history.changes import NewestChanges
+from etcdpy.tools.history.keys import History, Selection
+from etcdpy.tools.resuming_watch import ResumingWatch
 from tests.operations.backup.histories import history, history_text, run_in_bash
 from tests.operations.backup.rolling_back import PATIENT, QUICK, PrefixScene
 from tests.support.programs import BOTH_KINDS, old_kind

@@ -7,8 +7,8 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from etcdpy.commands.ctl.history.changes import LISTED_DELETIONS_MAX
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.tools.history.changes import LISTED_DELETIONS_MAX
 from tests.operations.backup.histories import history
 from tests.operations.backup.rolling_back import OFTEN, PATIENT, PrefixScene, wait_until_archived
 from tests.support.client import Client

@@ -21,13 +21,14 @@ from etcdpy.client.settings import Settings
 from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl import client as ctl_client
-from etcdpy.commands.ctl import resuming_watch
-from etcdpy.commands.ctl.changes import plan_watch, steps, writer
-from etcdpy.commands.ctl.changes.history import History, Selection
+from etcdpy.commands.ctl.changes import steps
 from etcdpy.commands.ctl.main import ROOT
-from etcdpy.commands.ctl.resuming_watch import RETRY_SECONDS
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.tools import resuming_watch
+from etcdpy.tools.changes import plan_watch, writer
+from etcdpy.tools.history.keys import History, Selection
+from etcdpy.tools.resuming_watch import RETRY_SECONDS
 from tests.operations.backup.rolling_back import PATIENT, QUICK, PrefixScene
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.programs import BOTH_KINDS, built_kind, clean_environment

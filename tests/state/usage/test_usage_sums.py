@@ -8,13 +8,13 @@ from collections import Counter
 import pytest
 
 from etcdpy.client.keys import prefix_end
-from etcdpy.commands.ctl.range_pages import PAGE_BYTES, read_pages
 from etcdpy.commands.ctl.usage_text import report_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.usage_pb2 import UsageRequest
 from etcdpy.state.usage.labels import key_label
 from etcdpy.state.usage.sums import NAME_BYTES_MAX, UsageSums, check_request
+from etcdpy.tools.range_pages import PAGE_BYTES, read_pages
 
 
 def request(**fields):
@@ -122,15 +122,15 @@ class Ranges:
 
 @pytest.mark.parametrize("prefix", [b"", b"a", b"\xff", b"a\xff", b"\x00"])
 def test_pages_have_each_key_once(prefix, monkeypatch):
-    monkeypatch.setattr("etcdpy.commands.ctl.range_pages.RANGE_KEYS_MAX", 4)
-    monkeypatch.setattr("etcdpy.commands.ctl.range_pages.PAGE_KEYS_MAX", 3)
+    monkeypatch.setattr("etcdpy.tools.range_pages.RANGE_KEYS_MAX", 4)
+    monkeypatch.setattr("etcdpy.tools.range_pages.PAGE_KEYS_MAX", 3)
     keys = random_keys(random.Random(1), 1000)
     assert Ranges(keys).scan(prefix) == [key for key in keys if key.startswith(prefix)]
 
 
 @pytest.mark.parametrize("prefix", [b"/" + b"p" * 1100, b"/" + b"\xff" * 1100, b"/"], ids=len)
 def test_pages_of_long_keys_stay_in_their_prefix(prefix, monkeypatch):
-    monkeypatch.setattr("etcdpy.commands.ctl.range_pages.RANGE_KEYS_MAX", 4)
+    monkeypatch.setattr("etcdpy.tools.range_pages.RANGE_KEYS_MAX", 4)
     keys = [prefix + b"k" * 1100 + b"%02d" % number for number in range(20)]
     ranges = Ranges([*keys, b"other"])
 

@@ -8,27 +8,8 @@ from dataclasses import replace
 from typing import Final, NoReturn
 
 from etcdpy.client.errors import EtcdError
-from etcdpy.commands.ctl.access.accounts import ALL_KEYS, Change, name_label
-from etcdpy.commands.ctl.access.cluster import (
-    Request,
-    build_requests,
-    find_callers,
-    find_other_passwords,
-    find_oversized_change,
-    is_current,
-    read_accounts,
-)
-from etcdpy.commands.ctl.access.document import json_document, yaml_lines
-from etcdpy.commands.ctl.access.parsing import AccessFile
-from etcdpy.commands.ctl.access.plan import (
-    NoSafeOrder,
-    find_changes,
-    find_problems,
-    order_changes,
-)
 from etcdpy.commands.ctl.access.report import AccessReport
 from etcdpy.commands.ctl.changes.foreign_keys import ends_inside_word
-from etcdpy.commands.ctl.changes.problems import Problem
 from etcdpy.commands.ctl.changes.signals import stopping_on_signals
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
@@ -40,14 +21,28 @@ from etcdpy.commands.ctl.changes.steps import (
 from etcdpy.commands.ctl.client import CommandClient, command_errors, go_error_text
 from etcdpy.commands.ctl.files.apply import EXIT_DIFFERENT
 from etcdpy.commands.ctl.files.dump import check_output, open_dumping_client, save_dump
-from etcdpy.commands.ctl.files.key_file import syntax_of
 from etcdpy.commands.ctl.files.request import check_needs_no_input
-from etcdpy.commands.ctl.files.source import STANDARD_INPUT
 from etcdpy.commands.ctl.flags import ANY_PREFIX
 from etcdpy.commands.ctl.printer import write
 from etcdpy.operations.invocation.errors import EXIT_INTERRUPTED, CommandError, check_argument_count
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
+from etcdpy.tools.access.accounts import ALL_KEYS, Change, name_label
+from etcdpy.tools.access.cluster import (
+    Request,
+    build_requests,
+    find_callers,
+    find_other_passwords,
+    find_oversized_change,
+    is_current,
+    read_accounts,
+)
+from etcdpy.tools.access.document import json_document, yaml_lines
+from etcdpy.tools.access.parsing import AccessFile
+from etcdpy.tools.access.plan import NoSafeOrder, find_changes, find_problems, order_changes
+from etcdpy.tools.changes.problems import Problem
+from etcdpy.tools.files.key_file import syntax_of
+from etcdpy.tools.files.source import STANDARD_INPUT
 lazy from etcdpy.operations.invocation.options import Options
 
 _CONTINUE: Final = "The file is not in force. Run the command again to continue"

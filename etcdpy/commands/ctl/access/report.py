@@ -5,13 +5,13 @@ from collections import Counter
 from typing import Final
 
 from etcdpy.commands.commandline.go_text import json_text
-from etcdpy.commands.ctl.access.document import json_permission
 from etcdpy.commands.ctl.changes.report import cluster_fields, cluster_lines
 from etcdpy.commands.ctl.printer import write
-from etcdpy.commands.ctl.wording import count_text
-lazy from etcdpy.commands.ctl.access.accounts import Change
-lazy from etcdpy.commands.ctl.changes.problems import Problem
+from etcdpy.tools.access.document import json_permission
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.tools.access.accounts import Change
+lazy from etcdpy.tools.changes.problems import Problem
 
 _ACTIONS: Final = ("create", "grant", "revoke", "delete")
 

@@ -10,19 +10,19 @@ from typing import ClassVar, Final
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines
 from etcdpy.commands.ctl.changes.foreign_keys import find_key_of_longer_word
-from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
-from etcdpy.commands.ctl.changes.revisions import revisions_text
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.flags import ANY_PREFIX
 from etcdpy.commands.ctl.printer import write
-from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.state.usage.labels import hex_label, key_label
-lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.problems import Problem
+from etcdpy.tools.changes.plan import KeyState, Plan, WriteKind
+from etcdpy.tools.changes.revisions import revisions_text
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.errors import CommandError
+lazy from etcdpy.tools.changes.problems import Problem
+lazy from etcdpy.tools.history.keys import History
 
 # Maximum number of keys listed per category before the confirmation prompt.
 ASKED_KEYS_MAX: Final = 20

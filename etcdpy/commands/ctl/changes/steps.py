@@ -8,10 +8,6 @@ from dataclasses import replace
 from typing import Final
 
 from etcdpy.client.errors import CompactedError, EtcdError, NoSpace
-from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE, find_limits, find_oversized_change
-from etcdpy.commands.ctl.changes.plan import Change, KeyState, Plan
-from etcdpy.commands.ctl.changes.problems import SPACE_ADVICE, Problem, find_problems
 from etcdpy.commands.ctl.changes.signals import stopping_on_signals
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX, CommandClient, go_error_text, open_quiet_client
@@ -20,11 +16,15 @@ from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CommandError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
+from etcdpy.tools.changes.limits import ONE_BY_ONE, find_limits, find_oversized_change
+from etcdpy.tools.changes.plan import Change, KeyState, Plan
+from etcdpy.tools.changes.problems import SPACE_ADVICE, Problem, find_problems
+from etcdpy.tools.history.keys import History, Selection
 lazy from etcdpy.client.batch_limits import Limits
-lazy from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
 lazy from etcdpy.commands.ctl.changes.report import PlanReport
-lazy from etcdpy.commands.ctl.changes.writer import PlanWriter
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.tools.changes.plan_watch import PlanWatch
+lazy from etcdpy.tools.changes.writer import PlanWriter
 
 UNCHANGED: Final = "Nothing was changed"
 

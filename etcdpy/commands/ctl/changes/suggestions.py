@@ -2,9 +2,9 @@
 
 from etcdpy.commands.commandline.parser import value_text
 from etcdpy.commands.ctl.printed_commands import ctl_command
-lazy from etcdpy.commands.ctl.changes.history import History, Selection
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.tools.history.keys import History, Selection
 
 
 def revert_command(history: History[CommandClient], first: int, last: int, *flags: str) -> str:

@@ -9,13 +9,11 @@ lazy from pathlib import Path
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.commandline.go_text import json_text
-from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, open_writing_client
 from etcdpy.commands.ctl.changes.suggestions import revert_command
 from etcdpy.commands.ctl.client import CommandClient, go_error_text
 from etcdpy.commands.ctl.edit.draft import Draft
 from etcdpy.commands.ctl.edit.editor import find_editor, recorded_signals, run_editor
-from etcdpy.commands.ctl.files.output import as_text
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import (
@@ -26,6 +24,8 @@ from etcdpy.operations.invocation.errors import (
 )
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
+from etcdpy.tools.files.output import as_text
+from etcdpy.tools.history.keys import History, Selection
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 

@@ -6,9 +6,6 @@ from functools import partial
 from typing import Final
 
 from etcdpy.client.errors import CompactedError, PermissionDenied
-from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.changes.plan import KeyState
-from etcdpy.commands.ctl.changes.plan_watch import PlanWatch, record_later_writes
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
@@ -20,16 +17,19 @@ from etcdpy.commands.ctl.changes.steps import (
     refuse,
     write_plan,
 )
-from etcdpy.commands.ctl.changes.writer import PlanWriter
-from etcdpy.commands.ctl.files.file_plan import FilePlan, FileTarget
 from etcdpy.commands.ctl.files.guards import check_guard_flags, find_objections
 from etcdpy.commands.ctl.files.prefixes import check_prune
 from etcdpy.commands.ctl.files.report import ApplyReport
 from etcdpy.commands.ctl.files.request import read_target
-from etcdpy.commands.ctl.kube.ownership import KubernetesKeys
-from etcdpy.commands.ctl.range_pages import shared_length
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
+from etcdpy.tools.changes.plan import KeyState
+from etcdpy.tools.changes.plan_watch import PlanWatch, record_later_writes
+from etcdpy.tools.changes.writer import PlanWriter
+from etcdpy.tools.files.file_plan import FilePlan, FileTarget
+from etcdpy.tools.history.keys import History, Selection
+from etcdpy.tools.kube.ownership import KubernetesKeys
+from etcdpy.tools.range_pages import shared_length
 lazy from etcdpy.client.batch_limits import Limits
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options

@@ -12,23 +12,23 @@ from pathlib import Path
 from typing import IO
 
 from etcdpy.commands.ctl.changes.foreign_keys import ends_inside_word
-from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX
-from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
-from etcdpy.commands.ctl.files.key_file import syntax_of
-from etcdpy.commands.ctl.files.output import Fields, as_base64, as_text
 from etcdpy.commands.ctl.files.prefixes import warn
-from etcdpy.commands.ctl.files.yaml_output import yaml_parts
 from etcdpy.commands.ctl.from_snapshot import open_prefix_reader
 from etcdpy.commands.ctl.scan import print_scan, temporary_file
 from etcdpy.commands.ctl.usage import ScanProgress
-from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.operations.invocation.progress import set_output_format
 from etcdpy.state.usage.labels import key_label
+from etcdpy.tools.files.formats.content import FILE_BYTES_MAX
+from etcdpy.tools.files.json_output import escape_for_terminal, json_parts
+from etcdpy.tools.files.key_file import syntax_of
+from etcdpy.tools.files.output import Fields, as_base64, as_text
+from etcdpy.tools.files.yaml_output import yaml_parts
+from etcdpy.tools.history.keys import History, Selection
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.kv_pb2 import KeyValue

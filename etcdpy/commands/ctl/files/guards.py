@@ -8,13 +8,13 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
-from etcdpy.commands.ctl.changes.problems import Problem
-from etcdpy.commands.ctl.wording import count_text
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.files.file_plan import FilePlan
+from etcdpy.tools.changes.plan import KeyState, WriteKind
+from etcdpy.tools.changes.problems import Problem
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.tools.files.file_plan import FilePlan
 
 NAMED_KEYS_MAX: Final = 3
 

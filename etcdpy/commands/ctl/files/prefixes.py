@@ -5,14 +5,14 @@ from collections.abc import Collection
 from typing import Final
 
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end, check_pruned_prefix, ends_inside_word
-from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.flags import ANY_PREFIX
-from etcdpy.commands.ctl.wording import count_text
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.files.file_plan import FilePlan
-lazy from etcdpy.commands.ctl.files.formats.content import KeyFile
+from etcdpy.tools.changes.plan import KeyState, WriteKind
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.tools.files.file_plan import FilePlan
+lazy from etcdpy.tools.files.formats.content import KeyFile
 
 _CHECK_PREFIX: Final = "check that no variable in the prefix is unset"
 

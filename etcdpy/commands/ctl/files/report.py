@@ -3,14 +3,14 @@
 from collections.abc import Iterator, Mapping
 from typing import ClassVar
 
-from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport
-from etcdpy.commands.ctl.wording import count_text
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.changes.history import History
+from etcdpy.tools.changes.plan import KeyState, WriteKind
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.files.file_plan import FilePlan
+lazy from etcdpy.tools.files.file_plan import FilePlan
+lazy from etcdpy.tools.history.keys import History
 
 
 class ApplyReport(PlanReport):

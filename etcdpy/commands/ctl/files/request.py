@@ -5,17 +5,7 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from etcdpy.client.etcdctl_settings import split_user, variable_name
-from etcdpy.commands.ctl.files.file_plan import FileTarget
-from etcdpy.commands.ctl.files.key_file import (
-    FORMATS,
-    NESTED_PARSERS,
-    SYNTAXES,
-    format_of,
-    read_key_file,
-    syntax_of,
-)
 from etcdpy.commands.ctl.files.prefixes import check_names, check_new_prefix, warn
-from etcdpy.commands.ctl.files.source import STANDARD_INPUT, source_name
 from etcdpy.foundation.text_input import FileError, text_bytes
 from etcdpy.operations.invocation.errors import (
     EXIT_BAD_ARGUMENTS,
@@ -24,6 +14,9 @@ from etcdpy.operations.invocation.errors import (
     check_argument_count,
 )
 from etcdpy.state.usage.labels import key_label
+from etcdpy.tools.files.file_plan import FileTarget
+from etcdpy.tools.files.key_file import FORMATS, NESTED_PARSERS, SYNTAXES, format_of, read_key_file, syntax_of
+from etcdpy.tools.files.source import STANDARD_INPUT, source_name
 lazy from etcdpy.operations.invocation.options import Options
 
 # The formats whose names are whole keys.

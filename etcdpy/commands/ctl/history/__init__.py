@@ -1,8 +1,6 @@
-"""`etcdpyctl history`, which lists the changes of a key or prefix, newest first.
+"""`etcdpyctl history`, which lists the changes of a key or prefix. It is built on `tools.history`.
 
 command         validates the command line, chooses the source and builds the undo command; read it first
-changes         the rows, and a collector that keeps only the newest ones
-cluster         reads changes from the cluster's history; `past_events` runs its watches
-archive         reads changes from a backup archive, and from the cluster where the archive lacks them
+archive         reads changes from the archive of `--from-backup`, and from the cluster where it lacks them
 report          prints the result
 """

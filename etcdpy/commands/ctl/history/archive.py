@@ -10,16 +10,14 @@ from collections import deque
 from functools import partial
 from typing import Final
 
-from etcdpy.commands.ctl.history.changes import Change, Findings, Gap, NewestChanges
 from etcdpy.commands.ctl.rollback.archive import UNCONFIRMED, require_named
-from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, check_keys
 from etcdpy.operations.backup.catalog import TimelineCatalog, time_text
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, WrongKeyError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.past import find_lineage, refusing_other_history
 from etcdpy.proto.kv_pb2 import KeyValue
-lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.history.cluster import ClusterChanges
+from etcdpy.tools.history.changes import Change, Findings, Gap, NewestChanges
+from etcdpy.tools.history.evidence import SAMPLE_KEYS, check_keys
 lazy from etcdpy.operations.backup.authors import Author
 lazy from etcdpy.operations.backup.change_replay import (
     ChangeReplay,
@@ -30,6 +28,8 @@ lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.state.mvcc import Store
 lazy from etcdpy.state.mvcc.records import Event
+lazy from etcdpy.tools.history.cluster import ClusterChanges
+lazy from etcdpy.tools.history.keys import History
 
 NOT_ARCHIVED: Final = "they are not archived yet; `etcdpyctl doctor` shows whether the backup works"
 BEFORE_ARCHIVE: Final = "they are older than its first base"

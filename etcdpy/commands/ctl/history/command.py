@@ -5,19 +5,19 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 
 from etcdpy.client.errors import CompactedError
-from etcdpy.commands.ctl.changes.history import History
 from etcdpy.commands.ctl.changes.suggestions import archive_flags, revert_command
 from etcdpy.commands.ctl.client import command_errors, open_quiet_client
-from etcdpy.commands.ctl.history.cluster import ClusterChanges
 from etcdpy.commands.ctl.history.report import check_complete, show_history
 from etcdpy.commands.ctl.kube.in_history import add_advice
 from etcdpy.commands.ctl.rollback.request import Target, check_selection, continuing_command
+from etcdpy.tools.history.cluster import ClusterChanges
+from etcdpy.tools.history.keys import History
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.history.archive import search_archive
-lazy from etcdpy.commands.ctl.history.changes import Findings
 lazy from etcdpy.commands.ctl.rollback.archive import archive_errors
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.invocation.time_flags import read_time
+lazy from etcdpy.tools.history.changes import Findings
 
 
 def history(arguments: Sequence[str], options: Options) -> None:

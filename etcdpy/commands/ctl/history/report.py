@@ -6,15 +6,15 @@ from typing import Final
 
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines, text_lines
-from etcdpy.commands.ctl.history.cluster import UNCONFIRMED
 from etcdpy.commands.ctl.kube.in_history import metadata_lines, read_metadata
 from etcdpy.commands.ctl.printer import Printer, write
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import hex_label, key_label
-lazy from etcdpy.commands.ctl.history.changes import Change, Findings, Gap
+from etcdpy.tools.history.cluster import UNCONFIRMED
 lazy from etcdpy.operations.backup.catalog import time_text
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.tools.history.changes import Change, Findings, Gap
 
 UNKNOWN: Final = "-"
 _TEXTS_PER_WRITE: Final = 64

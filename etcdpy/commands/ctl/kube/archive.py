@@ -11,10 +11,7 @@ from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.invocation.time_flags import read_time
 from etcdpy.operations.past import find_lineage
 from etcdpy.proto.kv_pb2 import KeyValue
-lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.history.changes import Change, Findings
-lazy from etcdpy.commands.ctl.kube.deletions import Deletion, Step
 lazy from etcdpy.commands.ctl.kube.search import DeletionSearch
 lazy from etcdpy.operations.backup.authors import Author
 lazy from etcdpy.operations.backup.change_replay import ChangeReplay
@@ -22,6 +19,9 @@ lazy from etcdpy.operations.backup.format import SegmentHeader
 lazy from etcdpy.operations.backup.replay import replayed  # requires Unix
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.state.mvcc.records import Event
+lazy from etcdpy.tools.history.changes import Change, Findings
+lazy from etcdpy.tools.history.keys import History
+lazy from etcdpy.tools.kube.deletions import Deletion, Step
 
 
 def search_deletions(

@@ -11,13 +11,13 @@ import time
 from typing import Final
 
 from etcdpy.commands.ctl.changes.steps import has_terminal, is_confirmed
-from etcdpy.commands.ctl.kube.kinds import LEASES
-from etcdpy.commands.ctl.kube.layout import Place
-from etcdpy.commands.ctl.kube.objects import read_object
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.tools.kube.kinds import LEASES
+from etcdpy.tools.kube.layout import Place
+from etcdpy.tools.kube.objects import read_object
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.kube.live import Registry
+lazy from etcdpy.tools.kube.live import Registry
 
 LEASE: Final = Place(LEASES, "kube-system", "kube-controller-manager")
 DEFAULT_LEASE_S: Final = 15

@@ -11,20 +11,20 @@ from etcdpy.commands.commandline.table import columns_text
 from etcdpy.commands.ctl.changes.suggestions import source_flags
 from etcdpy.commands.ctl.client import command_errors, open_quiet_client
 from etcdpy.commands.ctl.history.report import UNKNOWN, check_complete, format_time
-from etcdpy.commands.ctl.kube.deletions import Deletion, Group, group_deletions, is_routine
 from etcdpy.commands.ctl.kube.disks import warn_about_disks
-from etcdpy.commands.ctl.kube.live import Registry
-from etcdpy.commands.ctl.kube.objects import unreadable_text
 from etcdpy.commands.ctl.kube.request import kube_command, parse_layout
 from etcdpy.commands.ctl.kube.search import DeletionSearch
-from etcdpy.commands.ctl.kube.selection import is_bookkeeping, why_never_restored
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.rollback.request import check_problems
-from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.escaping import printable
+from etcdpy.tools.kube.deletions import Deletion, Group, group_deletions, is_routine
+from etcdpy.tools.kube.live import Registry
+from etcdpy.tools.kube.objects import unreadable_text
+from etcdpy.tools.kube.selection import is_bookkeeping, why_never_restored
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.history.changes import Findings
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.tools.history.changes import Findings
 
 # Maximum number of kinds in a row of the table. The JSON has all.
 KINDS_MAX: Final = 4

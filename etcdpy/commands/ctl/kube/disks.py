@@ -3,12 +3,12 @@
 import sys
 from typing import Final
 
-from etcdpy.commands.ctl.kube import kinds
-from etcdpy.commands.ctl.kube.objects import unreadable_text
-from etcdpy.commands.ctl.kube.pending import PendingDeletions, claim_of
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.systems.shells import SHELL
-lazy from etcdpy.commands.ctl.kube.live import Registry
+from etcdpy.tools.kube import kinds
+from etcdpy.tools.kube.objects import unreadable_text
+from etcdpy.tools.kube.pending import PendingDeletions, claim_of
+lazy from etcdpy.tools.kube.live import Registry
 
 _RETAIN: Final = '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'
 _VOLUMES_OF_MARKED: Final = (

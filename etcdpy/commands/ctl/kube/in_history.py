@@ -5,18 +5,18 @@ from contextlib import suppress
 from typing import Final
 
 from etcdpy.client.errors import CompactedError, PermissionDenied
-from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.suggestions import archive_flags
-from etcdpy.commands.ctl.kube.deletions import is_routine
-from etcdpy.commands.ctl.kube.documents import PROTOBUF_MAGIC
-from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, Layout, guess_layouts
-from etcdpy.commands.ctl.kube.live import Registry
-from etcdpy.commands.ctl.kube.objects import KubeObject, read_managers, recognize, unreadable_text
 from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.tools.history.keys import History, Selection
+from etcdpy.tools.kube.deletions import is_routine
+from etcdpy.tools.kube.documents import PROTOBUF_MAGIC
+from etcdpy.tools.kube.layout import KUBE_SYSTEM, Layout, guess_layouts
+from etcdpy.tools.kube.live import Registry
+from etcdpy.tools.kube.objects import KubeObject, read_managers, recognize, unreadable_text
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.history.changes import Change, Findings
+lazy from etcdpy.tools.history.changes import Change, Findings
 
 # The API server's own records, which have no uid. It writes its address every 10 s.
 _RECORD: Final = re.compile(rb"(.*/)(?:masterleases|peerserverleases|ranges)/[^/]+")

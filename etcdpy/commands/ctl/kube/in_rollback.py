@@ -4,14 +4,14 @@ from collections import Counter
 from contextlib import suppress
 
 from etcdpy.client.errors import PermissionDenied
-from etcdpy.commands.ctl.changes.plan import Plan, WriteKind
-from etcdpy.commands.ctl.changes.problems import Problem
 from etcdpy.commands.ctl.kube.controllers import HOW_TO_STOP, ControllerManager
-from etcdpy.commands.ctl.kube.live import Registry
-from etcdpy.commands.ctl.kube.objects import recognize
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.tools.changes.plan import Plan, WriteKind
+from etcdpy.tools.changes.problems import Problem
+from etcdpy.tools.kube.live import Registry
+from etcdpy.tools.kube.objects import recognize
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.kube.layout import Layout
+lazy from etcdpy.tools.kube.layout import Layout
 
 
 class EndangeredObjects:

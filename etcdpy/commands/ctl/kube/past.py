@@ -10,24 +10,24 @@ from typing import Final
 
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.ctl.from_snapshot import reading_snapshot
-from etcdpy.commands.ctl.kube.compression import FRAME_MAGIC
-from etcdpy.commands.ctl.kube.decision import STILL_TERMINATING, Omission
-from etcdpy.commands.ctl.kube.deletions import Deletion, choose_deletion, find_deletions
-from etcdpy.commands.ctl.kube.kinds import CRDS, NAMESPACES
-from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, Place
-from etcdpy.commands.ctl.kube.objects import KubeObject, encryption_key, read_object
-from etcdpy.commands.ctl.kube.remedies import Refusal
 from etcdpy.commands.ctl.kube.reverts import revert_mark, revert_overwrite
 from etcdpy.commands.ctl.kube.search import DeletionSearch
-from etcdpy.commands.ctl.kube.selection import select, why_never_restored
 from etcdpy.commands.ctl.kube.snapshot import temporary_pairs
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.tools.kube.compression import FRAME_MAGIC
+from etcdpy.tools.kube.decision import STILL_TERMINATING, Omission
+from etcdpy.tools.kube.deletions import Deletion, choose_deletion, find_deletions
+from etcdpy.tools.kube.kinds import CRDS, NAMESPACES
+from etcdpy.tools.kube.layout import KUBE_SYSTEM, Place
+from etcdpy.tools.kube.objects import KubeObject, encryption_key, read_object
+from etcdpy.tools.kube.remedies import Refusal
+from etcdpy.tools.kube.selection import select, why_never_restored
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.history.changes import Findings
 lazy from etcdpy.commands.ctl.kube.archive import read_archived
-lazy from etcdpy.commands.ctl.kube.live import Registry
+lazy from etcdpy.tools.history.changes import Findings
+lazy from etcdpy.tools.kube.live import Registry
 
 KEEP_HISTORY: Final = (
     "The API server compacts the history within minutes. `etcdpyctl snapshot save FILE` keeps it for "

@@ -5,22 +5,22 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from etcdpy.commands.commandline.table import columns_text
-from etcdpy.commands.ctl.changes.plan import KeyState, Plan
-from etcdpy.commands.ctl.changes.problems import Problem
 from etcdpy.commands.ctl.changes.report import PlanReport
 from etcdpy.commands.ctl.changes.suggestions import source_flags
-from etcdpy.commands.ctl.history.cluster import UNCONFIRMED
 from etcdpy.commands.ctl.kube.controllers import START_COMMAND
-from etcdpy.commands.ctl.kube.kinds import BUILT_IN, SECRETS
 from etcdpy.commands.ctl.kube.request import kube_command
-from etcdpy.commands.ctl.kube.selection import needs_stop
-from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.tools.changes.plan import KeyState, Plan
+from etcdpy.tools.changes.problems import Problem
+from etcdpy.tools.history.cluster import UNCONFIRMED
+from etcdpy.tools.kube.kinds import BUILT_IN, SECRETS
+from etcdpy.tools.kube.selection import needs_stop
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.kube.decision import Decision
-lazy from etcdpy.commands.ctl.kube.live import Registry
 lazy from etcdpy.commands.ctl.kube.past import Past
+lazy from etcdpy.tools.kube.decision import Decision
+lazy from etcdpy.tools.kube.live import Registry
 
 # Maximum number of names in the row of a kind. The JSON has all keys.
 NAMES_MAX: Final = 3

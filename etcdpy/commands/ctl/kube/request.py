@@ -3,21 +3,21 @@
 import posixpath
 from collections.abc import Iterable, Sequence
 
-from etcdpy.commands.ctl.changes.history import Selection
-from etcdpy.commands.ctl.changes.revisions import Span
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.from_snapshot import has_snapshot, snapshot_path
-from etcdpy.commands.ctl.kube.kinds import BUILT_IN, find_kinds
-from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place
-from etcdpy.commands.ctl.kube.objects import custom_kind
 from etcdpy.commands.ctl.rollback.request import archive_problems, check_problems
 from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.tools.changes.revisions import Span
+from etcdpy.tools.history.keys import Selection
+from etcdpy.tools.kube.kinds import BUILT_IN, find_kinds
+from etcdpy.tools.kube.layout import DEFAULT_PREFIX, Layout, Place
+from etcdpy.tools.kube.objects import custom_kind
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.kube.live import Registry
-lazy from etcdpy.commands.ctl.kube.objects import KubeObject
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.tools.kube.live import Registry
+lazy from etcdpy.tools.kube.objects import KubeObject
 
 
 def parse_layout(options: Options) -> Layout:

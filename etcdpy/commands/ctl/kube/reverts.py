@@ -9,17 +9,17 @@ from typing import Final
 
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.ctl.changes.suggestions import archive_flags, revert_command
-from etcdpy.commands.ctl.kube import kinds
-from etcdpy.commands.ctl.kube.layout import Place
-from etcdpy.commands.ctl.kube.objects import encryption_key, read_generation, read_object
-from etcdpy.commands.ctl.kube.pending import PendingDeletions
-from etcdpy.commands.ctl.kube.remedies import Remedy
 from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.commands.ctl.kube.search import DeletionSearch
-lazy from etcdpy.commands.ctl.changes.history import History
+from etcdpy.tools.kube import kinds
+from etcdpy.tools.kube.layout import Place
+from etcdpy.tools.kube.objects import encryption_key, read_generation, read_object
+from etcdpy.tools.kube.pending import PendingDeletions
+from etcdpy.tools.kube.remedies import Remedy
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.kube.live import Registry
 lazy from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.tools.history.keys import History
+lazy from etcdpy.tools.kube.live import Registry
 
 _STORAGE: Final = (kinds.CLAIMS, kinds.VOLUMES)
 

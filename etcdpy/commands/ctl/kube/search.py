@@ -5,18 +5,18 @@ from contextlib import closing
 from functools import partial
 
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError
-from etcdpy.commands.ctl.history.cluster import ClusterChanges
 from etcdpy.commands.ctl.history.report import gap_text
-from etcdpy.commands.ctl.kube.deletions import Deletion, Step, pair_steps, read_step
-from etcdpy.commands.ctl.kube.objects import KubeObject, read_object
-from etcdpy.commands.ctl.kube.selection import is_bookkeeping
 from etcdpy.commands.ctl.kube.snapshot import search_snapshot
-lazy from etcdpy.commands.ctl.changes.history import History
+from etcdpy.tools.history.cluster import ClusterChanges
+from etcdpy.tools.kube.deletions import Deletion, Step, pair_steps, read_step
+from etcdpy.tools.kube.objects import KubeObject, read_object
+from etcdpy.tools.kube.selection import is_bookkeeping
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.history.changes import Change, Findings
 lazy from etcdpy.commands.ctl.kube.archive import search_deletions
-lazy from etcdpy.commands.ctl.kube.layout import Layout, Place
 lazy from etcdpy.proto.kv_pb2 import Event, KeyValue
+lazy from etcdpy.tools.history.changes import Change, Findings
+lazy from etcdpy.tools.history.keys import History
+lazy from etcdpy.tools.kube.layout import Layout, Place
 
 
 class DeletionSearch(ClusterChanges):

@@ -6,12 +6,12 @@ from functools import partial
 
 from etcdpy.commands.ctl.changes.steps import error_text
 from etcdpy.commands.ctl.from_snapshot import reading_snapshot
-from etcdpy.commands.ctl.history.changes import Findings
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import KeyValue
-lazy from etcdpy.commands.ctl.changes.history import History
+from etcdpy.tools.history.changes import Findings
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.kube.search import DeletionSearch
+lazy from etcdpy.tools.history.keys import History
 
 
 def search_snapshot(history: History[CommandClient], search: DeletionSearch) -> Findings:

@@ -10,20 +10,20 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, pairwise
 
 from etcdpy.commands.ctl.from_snapshot import reading_snapshot
-from etcdpy.commands.ctl.kube.decision import Omission
-from etcdpy.commands.ctl.kube.deletions import Deletion, Group, group_deletions, is_routine
-from etcdpy.commands.ctl.kube.kinds import CLAIMS
-from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, Place
-from etcdpy.commands.ctl.kube.objects import read_object
 from etcdpy.commands.ctl.kube.past import Past
 from etcdpy.commands.ctl.kube.search import DeletionSearch
-from etcdpy.commands.ctl.kube.selection import Version, order, select_rows, why_never_restored
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import KeyValue
-lazy from etcdpy.commands.ctl.changes.revisions import Span
+from etcdpy.tools.kube.decision import Omission
+from etcdpy.tools.kube.deletions import Deletion, Group, group_deletions, is_routine
+from etcdpy.tools.kube.kinds import CLAIMS
+from etcdpy.tools.kube.layout import KUBE_SYSTEM, Place
+from etcdpy.tools.kube.objects import read_object
+from etcdpy.tools.kube.selection import Version, order, select_rows, why_never_restored
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.history.changes import Findings
-lazy from etcdpy.commands.ctl.kube.live import Registry
+lazy from etcdpy.tools.changes.revisions import Span
+lazy from etcdpy.tools.history.changes import Findings
+lazy from etcdpy.tools.kube.live import Registry
 
 
 class SpanPast(Past):

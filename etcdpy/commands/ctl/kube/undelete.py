@@ -5,32 +5,32 @@ from contextlib import closing, contextmanager
 from typing import Final
 
 from etcdpy.commands.ctl.changes import steps
-from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE
-from etcdpy.commands.ctl.changes.plan import Plan
-from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
-from etcdpy.commands.ctl.changes.revisions import Span
-from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.commands.ctl.kube.controllers import LEASE, ControllerManager
-from etcdpy.commands.ctl.kube.decision import NAME_TAKEN, TERMINATING, Decision, decide
-from etcdpy.commands.ctl.kube.deletions import is_routine
 from etcdpy.commands.ctl.kube.disks import warn_about_disks
-from etcdpy.commands.ctl.kube.kinds import CLAIMS, CRDS
-from etcdpy.commands.ctl.kube.live import Registry
-from etcdpy.commands.ctl.kube.objects import read_object
 from etcdpy.commands.ctl.kube.past import KEEP_HISTORY, NamedPast, Past
-from etcdpy.commands.ctl.kube.remedies import Refusal, Remedy
 from etcdpy.commands.ctl.kube.report import UndeleteReport
 from etcdpy.commands.ctl.kube.request import find_place, parse_layout, parse_object, parse_revisions
 from etcdpy.commands.ctl.kube.reverts import revert_mark, revert_overwrite
 from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.span import SpanPast
-from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import Event, KeyValue
+from etcdpy.tools.changes.limits import ONE_BY_ONE
+from etcdpy.tools.changes.plan import Plan
+from etcdpy.tools.changes.plan_watch import PlanWatch
+from etcdpy.tools.changes.revisions import Span
+from etcdpy.tools.changes.writer import PlanWriter
+from etcdpy.tools.kube.decision import NAME_TAKEN, TERMINATING, Decision, decide
+from etcdpy.tools.kube.deletions import is_routine
+from etcdpy.tools.kube.kinds import CLAIMS, CRDS
+from etcdpy.tools.kube.live import Registry
+from etcdpy.tools.kube.objects import read_object
+from etcdpy.tools.kube.remedies import Refusal, Remedy
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.kube.layout import Layout
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.tools.kube.layout import Layout
 
 # Controllers delete these soon after an undelete, and nothing is lost without them.
 _SHORT_LIVED: Final = ("endpointslices", "jobs")

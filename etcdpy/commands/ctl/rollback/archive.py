@@ -6,7 +6,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, check_keys
 from etcdpy.commands.ctl.rollback.request import Target
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 from etcdpy.operations.backup.catalog import TimelineCatalog, time_text
@@ -17,11 +16,12 @@ from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, 
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.invocation.time_flags import certain_revision, read_time
 from etcdpy.operations.past import ArchivedKeys, find_moment, refusing_other_history
-lazy from etcdpy.commands.ctl.changes.history import History, Selection
+from etcdpy.tools.history.evidence import SAMPLE_KEYS, check_keys
 lazy from etcdpy.operations.backup.replay import Replay, replayed  # requires Unix
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.state.mvcc import Store
+lazy from etcdpy.tools.history.keys import History, Selection
 
 UNCONFIRMED: Final = (
     "No key confirms that the archive is this cluster's, because the cluster has compacted its revisions and "

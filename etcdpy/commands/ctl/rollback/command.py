@@ -4,9 +4,6 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
-from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
-from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
@@ -19,17 +16,20 @@ from etcdpy.commands.ctl.changes.steps import (
     write_plan,
 )
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
-from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.commands.ctl.kube.in_rollback import EndangeredObjects
 from etcdpy.commands.ctl.rollback.comparison import plan_revert, plan_rollback
-from etcdpy.commands.ctl.rollback.moves import find_lost_move
 from etcdpy.commands.ctl.rollback.report import RevertReport, RollbackReport
 from etcdpy.commands.ctl.rollback.request import continuing_command, parse_revert, parse_selection
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
+from etcdpy.tools.changes.plan import KeyState, Plan, WriteKind
+from etcdpy.tools.changes.plan_watch import PlanWatch
+from etcdpy.tools.changes.writer import PlanWriter
+from etcdpy.tools.history.keys import History, Selection
+from etcdpy.tools.rollback.moves import find_lost_move
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.tools.changes.revisions import RunRevisions
 
 
 def rollback(arguments: Sequence[str], options: Options) -> None:

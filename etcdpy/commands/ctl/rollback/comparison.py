@@ -5,23 +5,23 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
 from etcdpy.client.errors import CompactedError
-from etcdpy.commands.ctl.changes.history import History, content, side_by_side
-from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, before_writing
 from etcdpy.commands.ctl.from_snapshot import SnapshotClient
-from etcdpy.commands.ctl.rollback.merge import merge
-from etcdpy.commands.ctl.rollback.own_writes import merge_own_writes
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.operations.invocation.progress import Progress
-lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
+from etcdpy.tools.changes.plan import KeyState, Plan, WriteKind
+from etcdpy.tools.history.keys import History, content, side_by_side
+from etcdpy.tools.rollback.merge import merge
+from etcdpy.tools.rollback.own_writes import merge_own_writes
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.rollback.archive import open_archive
-lazy from etcdpy.commands.ctl.rollback.evidence import check_selected_keys
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.past import ArchivedKeys, OtherHistory
 lazy from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.tools.changes.revisions import RunRevisions
+lazy from etcdpy.tools.history.evidence import check_selected_keys
 
 
 def plan_revert(

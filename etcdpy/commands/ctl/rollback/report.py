@@ -3,17 +3,17 @@
 from collections.abc import Iterator, Mapping
 from typing import ClassVar
 
-from etcdpy.commands.ctl.changes.plan import KeyState, Plan
-from etcdpy.commands.ctl.changes.problems import Problem
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport
 from etcdpy.commands.ctl.changes.suggestions import cluster_command, source_flags
 from etcdpy.commands.ctl.rollback.request import Target, repeated_flags
-from etcdpy.commands.ctl.wording import count_text
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
+from etcdpy.tools.changes.plan import KeyState, Plan
+from etcdpy.tools.changes.problems import Problem
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.tools.changes.revisions import RunRevisions
+lazy from etcdpy.tools.history.keys import History
 
 
 class RollbackReport(PlanReport):

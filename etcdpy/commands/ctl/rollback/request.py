@@ -3,12 +3,12 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from etcdpy.commands.ctl.changes.history import Selection
-from etcdpy.commands.ctl.changes.revisions import RunRevisions
 from etcdpy.commands.ctl.changes.suggestions import cluster_command, source_flags
 from etcdpy.commands.ctl.from_snapshot import has_snapshot
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.tools.changes.revisions import RunRevisions
+from etcdpy.tools.history.keys import Selection
 lazy from etcdpy.operations.invocation.options import Options
 
 

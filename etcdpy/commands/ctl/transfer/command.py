@@ -5,9 +5,6 @@ from contextlib import closing
 
 from etcdpy.client.errors import CompactedError, PermissionDenied
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
-from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.changes.plan import KeyState
-from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
 from etcdpy.commands.ctl.changes.steps import (
     ask,
     before_writing,
@@ -21,17 +18,20 @@ from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.files.prefixes import check_new_prefix, warn
 from etcdpy.commands.ctl.flags import ANY_PREFIX
 from etcdpy.commands.ctl.rollback.request import check_problems, parse_revert
-from etcdpy.commands.ctl.transfer.comparison import plan_transfer, plan_undo, was_moved
-from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
 from etcdpy.commands.ctl.transfer.report import TransferReport, UndoReport
-from etcdpy.commands.ctl.transfer.writer import TransferWriter
-from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
+from etcdpy.tools.changes.plan import KeyState
+from etcdpy.tools.changes.plan_watch import PlanWatch
+from etcdpy.tools.history.keys import History, Selection
+from etcdpy.tools.transfer.comparison import plan_transfer, plan_undo, was_moved
+from etcdpy.tools.transfer.plan import Transfer, TransferPlan
+from etcdpy.tools.transfer.writer import TransferWriter
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.tools.changes.revisions import RunRevisions
 
 
 def copy(arguments: Sequence[str], options: Options) -> None:

@@ -4,18 +4,18 @@ from collections.abc import Collection, Iterator, Mapping, Set
 from itertools import chain
 from typing import ClassVar, Final
 
-from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.changes.limits import find_oversized_change
-from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport
-from etcdpy.commands.ctl.changes.revisions import revisions_text
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, check_sizes, oversized_error
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
-from etcdpy.commands.ctl.transfer.plan import MISSING_KEYS_MAX, TransferPlan
-from etcdpy.commands.ctl.wording import count_text
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import hex_label, key_label
+from etcdpy.tools.changes.limits import find_oversized_change
+from etcdpy.tools.changes.plan import KeyState, WriteKind
+from etcdpy.tools.changes.revisions import revisions_text
+from etcdpy.tools.history.keys import History, Selection
+from etcdpy.tools.transfer.plan import MISSING_KEYS_MAX, TransferPlan
+from etcdpy.tools.wording import count_text
 lazy from etcdpy.client.batch_limits import Limits
 lazy from etcdpy.commands.ctl.client import CommandClient
 
