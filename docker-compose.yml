@@ -4,7 +4,7 @@
 #   sh deploy/compose/update.sh    applies a changed `.env` or a new release, to one member at a time
 #
 # All settings are lines in the file `.env`, beside this one. The image derives each member's URLs and TLS flags from
-# them (etcdpy/commands/container_compose.py). Without Docker, the same cluster is `python -m etcdpy.testing.cluster`.
+# them (etcdpy/commands/container/compose.py). Without Docker, the same cluster is `python -m etcdpy.testing.cluster`.
 
 x-image: &image
   # A build in another project must not change this one's members.
@@ -40,7 +40,7 @@ x-member: &member
     ETCDPY_SHELL_PASSWORD: ${ETCD_ROOT_PASSWORD+set:}${ETCD_ROOT_PASSWORD:-}
     ALLOW_NONE_AUTHENTICATION: ${ALLOW_NONE_AUTHENTICATION:-}
     ETCDPY_VOLUME_PREFIX: ${ETCDPY_VOLUME_PREFIX:-}
-    # A member refuses volumes that are not this clone's (etcdpy/commands/container_clone.py).
+    # A member refuses volumes that are not this clone's (etcdpy/commands/container/clone_memory.py).
     ETCDPY_VOLUMES_OF: ${ETCDPY_VOLUMES_OF:-${COMPOSE_PROJECT_NAME}}
     # From `.env`, these would hide the data of all members, or split them into three clusters.
     ETCD_DATA_DIR: /var/lib/etcd

@@ -3,7 +3,7 @@
     cli             `etcdpy`: reads the configuration and runs a member through `etcdpy.embed`
     quiet_log       its log on a terminal if it has no settings; `failed_start` explains a failure there
     container       the image's entry point, which prepares the environment for `cli`
-    container_*     its choice of a volume; a Compose member's settings, certificates and conversion
+    container_*     three programs that `docker-compose.yml` and its scripts run by these names
     config_check    `etcdpy --check-config`
     proxy           `etcdpy gateway` and `etcdpy grpc-proxy`
     ctl             `etcdpyctl`, which talks to a running cluster through `etcdpy.client`

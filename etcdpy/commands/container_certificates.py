@@ -27,9 +27,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from etcdpy.commands import container_clone
-from etcdpy.commands.container_files import CA_FILE, MEMBER_USER, PEER_FILE, PEER_NAME, SERVER_FILE
-from etcdpy.commands.container_legacy import mark_secure_volumes
+from etcdpy.commands.container import clone_memory
+from etcdpy.commands.container.legacy import mark_secure_volumes
+from etcdpy.commands.container.member_files import CA_FILE, MEMBER_USER, PEER_FILE, PEER_NAME, SERVER_FILE
 from etcdpy.foundation.paths import is_present, is_taken, list_directory
 from etcdpy.foundation.private_files import replace_file
 from etcdpy.foundation.systems import locks
@@ -98,7 +98,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             _make_private(options.directory, options.owner_of.stat().st_uid)
         if options.memory is not None:
             is_new = not any(is_taken(folder / PEER_FILE) for folder in list_directory(options.directory))
-            container_clone.prepare(options.memory, options.directory.stat().st_uid, is_new=is_new)
+            clone_memory.prepare(options.memory, options.directory.stat().st_uid, is_new=is_new)
         renew(options.directory, options.members, options.hosts, options.user)
     except (CannotIssue, OSError) as error:
         sys.stderr.write(f"Error: {error}\n")

@@ -11,9 +11,10 @@ import sys
 from collections.abc import Sequence
 from typing import Final
 
-from etcdpy.commands import cli, container
-from etcdpy.commands.container_compose import MEMBERS, ComposeMember, take_shell_password
-from etcdpy.commands.container_legacy import PEER_PORT, fetch_members
+from etcdpy.commands import cli
+from etcdpy.commands.container import entry_point
+from etcdpy.commands.container.compose import MEMBERS, ComposeMember, take_shell_password
+from etcdpy.commands.container.legacy import PEER_PORT, fetch_members
 from etcdpy.config.image_variables import PASSWORD
 from etcdpy.config.unmet import ROOT_PASSWORD
 from etcdpy.config.value_types import ConfigError
@@ -39,7 +40,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         member = ComposeMember(os.environ)
         member.drop_join_password(os.environ)
-        container.set_defaults([], os.environ, member.defaults())
+        entry_point.set_defaults([], os.environ, member.defaults())
         config, password = cli.load_settings([], [])
         if not password and (requests := config.requests(ROOT_PASSWORD)):
             raise ConfigError(requests[0].cause)

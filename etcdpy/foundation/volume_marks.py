@@ -2,5 +2,5 @@
 
 from typing import Final
 
-# Names the clone whose Compose cluster has used the volume. See `commands.container_clone`.
+# Names the clone whose Compose cluster has used the volume. See `commands.container.clone_memory`.
 CLONE_MARK: Final = ".clone"

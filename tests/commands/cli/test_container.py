@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import embed
-from etcdpy.commands import cli, container, container_volume
+from etcdpy.commands import cli
+from etcdpy.commands.container import entry_point, volume_choice
 from etcdpy.config.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.inprocess import configurations, run
@@ -26,7 +27,7 @@ MODULE = (sys.executable, "-m", "etcdpy.commands.container")
 
 def test_defaults_are_not_set_beside_a_flag_or_a_variable() -> None:
     environment = {"ETCD_LISTEN_CLIENT_URLS": "http://10.0.0.1:2379", "ETCD_ADVERTISE_CLIENT_URLS": ""}
-    container.set_defaults(["--data-dir=/data", "--name", "a"], environment)
+    entry_point.set_defaults(["--data-dir=/data", "--name", "a"], environment)
     assert environment == {
         "ETCD_LISTEN_CLIENT_URLS": "http://10.0.0.1:2379",
         "ETCD_ADVERTISE_CLIENT_URLS": "http://0.0.0.0:2379",
@@ -35,7 +36,7 @@ def test_defaults_are_not_set_beside_a_flag_or_a_variable() -> None:
 
 def test_empty_variable_causes_a_warning() -> None:
     environment = {"ETCD_LISTEN_CLIENT_URLS": "", "ETCD_DATA_DIR": ""}
-    (warning,) = container.find_empty_variables(["--data-dir=/data"], environment)
+    (warning,) = entry_point.find_empty_variables(["--data-dir=/data"], environment)
     assert warning.startswith("ETCD_LISTEN_CLIENT_URLS is empty")
 
 
@@ -57,8 +58,8 @@ def test_new_volume_is_open_only_on_request(tmp_path, monkeypatch, capfd, enviro
     monkeypatch.setattr(embed, "run", lambda *_: 0)
     monkeypatch.setattr(cli, "main", cli.run_command)
     for check in ([], ["--check-config"]):
-        monkeypatch.setattr(container.os, "environ", dict(environment))
-        assert container.main([f"--data-dir={tmp_path}", *arguments, *check]) == int(is_refused)
+        monkeypatch.setattr(entry_point.os, "environ", dict(environment))
+        assert entry_point.main([f"--data-dir={tmp_path}", *arguments, *check]) == int(is_refused)
         assert ("ALLOW_NONE_AUTHENTICATION=yes" in capfd.readouterr().err) == is_refused
     assert not list(tmp_path.iterdir())
 
@@ -70,8 +71,8 @@ def test_volume_with_data_needs_no_setting(tmp_path, monkeypatch):
         await (await embed.start(config, Logger.silent())).stop()
 
     run(create_data())
-    monkeypatch.setattr(container.os, "environ", {})
-    assert container.main([f"--data-dir={config.data_dir}", "--check-config"]) == 0
+    monkeypatch.setattr(entry_point.os, "environ", {})
+    assert entry_point.main([f"--data-dir={config.data_dir}", "--check-config"]) == 0
 
 
 @pytest.fixture
@@ -80,7 +81,7 @@ def volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     (tmp_path / "bitnami/etcd").mkdir(parents=True)
     (tmp_path / "mounts").write_text(f"/dev/vda {tmp_path}/bitnami/etcd ext4 rw 0 0\n")
     for name, path in (("OWN", "own"), ("BITNAMI", "bitnami/etcd"), ("MOUNTS", "mounts")):
-        monkeypatch.setattr(container_volume, name, tmp_path / path)
+        monkeypatch.setattr(volume_choice, name, tmp_path / path)
     return tmp_path
 
 
@@ -98,20 +99,20 @@ def volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 )
 def test_bitnami_volume_is_used_only_without_other_data(volumes: Path, obstacle: str) -> None:
     environment: dict[str, str] = {}
-    assert container.choose_volume([], environment) == []
+    assert entry_point.choose_volume([], environment) == []
     assert environment.pop("ETCD_DATA_DIR") == f"{volumes}/bitnami/etcd/data"
     if obstacle == "no mount":
         (volumes / "mounts").write_text("")
     else:
         (volumes / "own" / obstacle).mkdir(parents=True)
-    (warning,) = container.choose_volume([], environment)
+    (warning,) = entry_point.choose_volume([], environment)
     assert "/bitnami/etcd/data" in warning
     assert environment == {"ETCD_DATA_DIR": f"{volumes}/own"}
 
 
 def test_unreadable_volume_is_not_taken_for_empty(volumes: Path) -> None:
     (volumes / "own").symlink_to("own")  # unlike a mode, this also stops root
-    directory, (warning,) = container_volume.default_data_directory()
+    directory, (warning,) = volume_choice.default_data_directory()
     assert directory == volumes / "own"
     assert "cannot be read" in warning
 
@@ -119,7 +120,7 @@ def test_unreadable_volume_is_not_taken_for_empty(volumes: Path) -> None:
 def test_empty_volume_above_the_bitnami_directory_causes_a_warning(volumes: Path) -> None:
     (volumes / "bitnami/etcd").rmdir()
     (volumes / "mounts").write_text(f"/dev/vda {volumes}/bitnami ext4 rw 0 0\n")
-    directory, (warning,) = container_volume.default_data_directory()
+    directory, (warning,) = volume_choice.default_data_directory()
     assert directory == volumes / "own"
     assert "does not exist" in warning
 
@@ -130,10 +131,10 @@ def test_etcd_data_in_bitnami_volume_needs_an_import(
     data = volumes / "bitnami/etcd/data"
     (data / "member/snap").mkdir(parents=True)
     (data / "member/snap/db").write_bytes(struct.pack("<QH6xIII4068x", 0, 4, 0xED0CDAED, 2, 4096))
-    monkeypatch.setattr(container.cli, "main", lambda *_, **__: 0)
+    monkeypatch.setattr(entry_point.cli, "main", lambda *_, **__: 0)
     for arguments in (["--data-dir", "/data"], ["--config-file=a"], ["--version"], ["etcd", "gateway"], []):
-        monkeypatch.setattr(container.os, "environ", {})
-        assert container.main(arguments) == (0 if arguments else 1)
+        monkeypatch.setattr(entry_point.os, "environ", {})
+        assert entry_point.main(arguments) == (0 if arguments else 1)
     monkeypatch.undo()
     assert f"etcdpyutl import --from={data} --data-dir={data.parent}/etcdpy\n" in capsys.readouterr().err
 

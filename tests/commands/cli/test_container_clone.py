@@ -7,7 +7,8 @@ import subprocess
 
 import pytest
 
-from etcdpy.commands import container_certificates, container_clone
+from etcdpy.commands import container_certificates
+from etcdpy.commands.container import clone_memory
 from etcdpy.config.value_types import ConfigError
 
 pytestmark = pytest.mark.land
@@ -35,8 +36,8 @@ class Clone:
             os.utime(path, (0, path.stat().st_mtime - 1))
         self.issue(f"--memory={memory}")
         volume = self.volume(project)
-        self._monkeypatch.setattr(container_clone, "MEMORY", memory)
-        container_clone.claim_volume(volume, {"ETCDPY_VOLUMES_OF": project}, **options)
+        self._monkeypatch.setattr(clone_memory, "MEMORY", memory)
+        clone_memory.claim_volume(volume, {"ETCDPY_VOLUMES_OF": project}, **options)
         return self.fill(project)
 
     def start_with_0_10_0(self, project):
@@ -135,10 +136,10 @@ def test_unreadable_mark_is_not_taken_for_none(clone):
 def test_the_directory_of_an_archive_is_created_only_once(clone, tmp_path):
     clone.start("first")
     archive = tmp_path / "backup/of/us"
-    container_clone.install_archive(archive)
+    clone_memory.install_archive(archive)
     archive.rmdir()  # as if its disk were not mounted
-    container_clone.install_archive(archive)
+    clone_memory.install_archive(archive)
     assert not archive.exists()
-    container_clone.install_archive(tmp_path / "backup/other")
+    clone_memory.install_archive(tmp_path / "backup/other")
     assert (tmp_path / "backup/other").is_dir()
     clone.start("first")

@@ -7,8 +7,9 @@ from dataclasses import replace
 import pytest
 
 from etcdpy import embed
-from etcdpy.commands import container, container_certificates, container_compose, container_legacy
-from etcdpy.commands.container_compose import ComposeMember
+from etcdpy.commands import container_certificates
+from etcdpy.commands.container import compose, entry_point, legacy
+from etcdpy.commands.container.compose import ComposeMember
 from etcdpy.commands.container_convert import store_peer_url
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.sources import load
@@ -36,9 +37,9 @@ def config(tmp_path):
 @pytest.fixture
 def prepare(config, tmp_path, monkeypatch):
     """Return a function that loads the settings as the entry point does, and returns them."""
-    monkeypatch.setattr(container_legacy, "fetch_members", lambda *_, **__: ())
-    monkeypatch.setattr(container_legacy, "MOUNT", tmp_path / "secure/m1")
-    monkeypatch.setattr(container_compose, "_become_member_user", lambda _: None)
+    monkeypatch.setattr(legacy, "fetch_members", lambda *_, **__: ())
+    monkeypatch.setattr(legacy, "MOUNT", tmp_path / "secure/m1")
+    monkeypatch.setattr(compose, "_become_member_user", lambda _: None)
 
     def load_and_prepare(variables, *, is_check=False):
         environment = {
@@ -51,7 +52,7 @@ def prepare(config, tmp_path, monkeypatch):
         }
         member = ComposeMember(environment, is_check=is_check)
         member.drop_join_password(environment)
-        container.set_defaults([], environment, member.defaults())
+        entry_point.set_defaults([], environment, member.defaults())
         loaded = load([], environment, [])
         check(loaded)
         member.prepare(loaded)
@@ -134,7 +135,7 @@ def test_protected_address_is_accepted(prepare, variables):
 )
 def test_password_of_the_shell_yields_to_dotenv(shell, dotenv, used):
     environment = {"ETCDPY_SHELL_PASSWORD": shell} | ({"ETCD_ROOT_PASSWORD": dotenv} if dotenv else {})
-    container_compose.take_shell_password(environment)
+    compose.take_shell_password(environment)
     assert environment == ({} if used is None else {"ETCD_ROOT_PASSWORD": used})
 
 
@@ -168,7 +169,7 @@ def test_plain_member_of_0_9_0_starts_as_before_and_only_the_check_refuses(prepa
 )
 def test_member_without_data_takes_the_scheme_that_the_others_dial(urls, scheme):
     records = [MemberRecord(number, (url,)) for number, url in enumerate(urls.split(), 1)]
-    assert container_legacy.choose_peer_scheme("m1", records) == scheme
+    assert legacy.choose_peer_scheme("m1", records) == scheme
 
 
 @pytest.mark.release
@@ -228,13 +229,13 @@ def test_files_that_are_handed_over_are_only_the_data_and_the_archive(config, tm
     for file in (*own, archive / "photos/cat.jpg"):
         file.parent.mkdir(parents=True, exist_ok=True)
         file.touch()
-    found = set(container_compose._own_files(replace(config, backup_url=archive.as_uri())))
+    found = set(compose._own_files(replace(config, backup_url=archive.as_uri())))
     assert {path for path in found if path.is_file()} == set(own)
     assert archive in found
 
 
 def test_conversion_needs_the_right_password_and_all_members(config, monkeypatch):
-    monkeypatch.setattr(container_legacy, "PEER_PORT", config.listen_peer_urls[0].port)
+    monkeypatch.setattr(legacy, "PEER_PORT", config.listen_peer_urls[0].port)
 
     async def convert():
         server = await embed.start(config, Logger.silent(), root_password="secret")
@@ -246,7 +247,7 @@ def test_conversion_needs_the_right_password_and_all_members(config, monkeypatch
                 await store_peer_url(joining, "secret", ["m1"])
             for _ in range(2):
                 await store_peer_url(joining, "secret", ["m0"])
-            (record,) = await asyncio.to_thread(container_legacy.fetch_members, "127.0.0.1", is_secure=False)
+            (record,) = await asyncio.to_thread(legacy.fetch_members, "127.0.0.1", is_secure=False)
             assert record.peer_urls == ("https://m0:2380",)
         finally:
             await server.stop()

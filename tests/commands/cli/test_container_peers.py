@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 
 from etcdpy import embed
-from etcdpy.commands import container_certificates, container_legacy
+from etcdpy.commands import container_certificates
+from etcdpy.commands.container import legacy
 from etcdpy.config.logs.logger import Logger
 from etcdpy.state.cluster.urls import valid_urls
 from tests.support.inprocess import configurations, run
@@ -28,14 +29,14 @@ def test_ca_without_a_key_usage_is_accepted_and_a_wrong_one_is_reported(tmp_path
     port = plain.listen_peer_urls[0].port
     config = replace(plain, listen_peer_urls=tuple(valid_urls([f"https://127.0.0.1:{port}"])))
     for name, value in {"PEER_PAIR": pair, "PEER_PORT": port, "TIMEOUT_S": 30}.items():
-        monkeypatch.setattr(container_legacy, name, value)
+        monkeypatch.setattr(legacy, name, value)
 
     async def ask():
         server = await embed.start(config, Logger.silent())
         try:
             for trusted, count in ((ca, 1), (Authority(tmp_path / "other").ca, 0)):
-                monkeypatch.setattr(container_legacy, "CA", trusted)
-                found = await asyncio.to_thread(container_legacy.fetch_members, "localhost", is_secure=True)
+                monkeypatch.setattr(legacy, "CA", trusted)
+                found = await asyncio.to_thread(legacy.fetch_members, "localhost", is_secure=True)
                 assert len(found) == count
                 assert ("unknown authority" in capsys.readouterr().err) == (count == 0)
         finally:

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from etcdpy import embed
-from etcdpy.commands import cli, config_check, container, container_volume
+from etcdpy.commands import cli, config_check
+from etcdpy.commands.container import entry_point, volume_choice
 from etcdpy.config.flags import variable_of
 from etcdpy.config.harms import judge_start
 from etcdpy.config.logs.logger import Logger
@@ -143,9 +144,9 @@ def test_the_cluster_that_is_created_anyway_is_no_other_cluster(harm):
 
 
 def test_the_default_of_the_image_is_not_the_real_setting(tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr(container_volume, "default_data_directory", lambda: (tmp_path, []))
+    monkeypatch.setattr(volume_choice, "default_data_directory", lambda: (tmp_path, []))
     monkeypatch.setattr(os, "environ", {"ETCD_DATADIR": "/data", "ALLOW_NONE_AUTHENTICATION": "yes"})
-    assert container.main(["--check-config"]) == 1
+    assert entry_point.main(["--check-config"]) == 1
     assert f"without data in {tmp_path}; did you mean ETCD_DATA_DIR?" in capsys.readouterr().err
 
 

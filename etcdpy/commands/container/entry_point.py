@@ -2,7 +2,7 @@
 
 All settings are `etcdpy` flags or their `ETCD_*` variables. By default, the data is stored in the volume and
 clients are served on all addresses. A new volume is served there only with a root password, or if the user
-has allowed an open store. A member of `docker-compose.yml` has the defaults of `container_compose` instead.
+has allowed an open store. A member of `docker-compose.yml` has the defaults of `compose` instead.
 
 Other images expect `etcd` as the first argument, so a leading `etcd` or `etcdpy` is dropped. If the first
 argument names another program, that program runs instead.
@@ -15,8 +15,9 @@ from collections.abc import Container, Mapping, MutableMapping, Sequence
 from functools import partial
 from pathlib import Path
 
-from etcdpy.commands import cli, container_volume
-from etcdpy.commands.container_compose import MEMBERS, ComposeMember, take_shell_password
+from etcdpy.commands import cli
+from etcdpy.commands.container import volume_choice
+from etcdpy.commands.container.compose import MEMBERS, ComposeMember, take_shell_password
 from etcdpy.config.flags import variable_of
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.standard_streams import require_utf8
@@ -24,7 +25,7 @@ lazy from etcdpy.config.settings import Config
 
 # These defaults are not set with ENV in the image, because setting both a variable and its flag is an error.
 DEFAULTS = {
-    "data-dir": str(container_volume.OWN),
+    "data-dir": str(volume_choice.OWN),
     "listen-client-urls": "http://0.0.0.0:2379",
     "advertise-client-urls": "http://0.0.0.0:2379",
 }
@@ -50,7 +51,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         if MEMBERS in os.environ and runs_member(arguments):
             member = ComposeMember(os.environ, is_check="check-config" in flag_names(arguments))
             warnings += member.drop_join_password(os.environ)
-    except (ConfigError, container_volume.NeedsImport, OSError) as error:
+    except (ConfigError, volume_choice.NeedsImport, OSError) as error:
         sys.stderr.write(f"{error}\n")
         return cli.EXIT_BAD_SETTINGS
     for warning in warnings:
@@ -81,7 +82,7 @@ def choose_volume(arguments: Sequence[str], environment: MutableMapping[str, str
     variable = variable_of("data-dir")
     if not runs_member(arguments) or variable not in missing_defaults(arguments, environment):
         return []
-    directory, warnings = container_volume.default_data_directory()
+    directory, warnings = volume_choice.default_data_directory()
     environment[variable] = str(directory)
     return warnings
 
@@ -121,7 +122,3 @@ def exec_program(program: str, arguments: Sequence[str]) -> int:
         return EXIT_NOT_FOUND
     os.execv(found, [program, *arguments])
     raise AssertionError("execv does not return")
-
-
-if __name__ == "__main__":
-    raise SystemExit(main())

@@ -14,8 +14,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from etcdpy.commands.container_files import CA, MOUNT, PEER_PAIR, SERVER_FILE
-from etcdpy.commands.container_volume import OWN
+from etcdpy.commands.container.member_files import CA, MOUNT, PEER_PAIR, SERVER_FILE
+from etcdpy.commands.container.volume_choice import OWN
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.paths import is_directory, is_present, list_directory
 from etcdpy.net.tls.settings import BadTls, Setup

@@ -16,8 +16,8 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from etcdpy.commands import container_clone, container_legacy
-from etcdpy.commands.container_files import CA, MEMBER_USER, PEER_NAME, PEER_PAIR, SERVER_PAIR
+from etcdpy.commands.container import clone_memory, legacy
+from etcdpy.commands.container.member_files import CA, MEMBER_USER, PEER_NAME, PEER_PAIR, SERVER_PAIR
 from etcdpy.config import image_variables
 from etcdpy.config.image_variables import ALLOW_NONE, PASSWORD, PASSWORD_FILE, YES
 from etcdpy.config.value_types import ConfigError
@@ -73,7 +73,7 @@ class ComposeMember:
         has_plain_port = "http" in self._client_schemes and not self._is_set("ETCD_LISTEN_CLIENT_URLS")
         if self._asks_for_certificates and has_plain_port:
             raise ConfigError(f"{CLIENT_CERT_AUTH} needs {TLS}=true, or anyone could connect without TLS")
-        self.peer_scheme = container_legacy.find_peer_scheme(self.name, self.members, environment)
+        self.peer_scheme = legacy.find_peer_scheme(self.name, self.members, environment)
 
     def defaults(self) -> dict[str, str]:
         """Return the values of flags, by their names."""
@@ -124,19 +124,19 @@ class ComposeMember:
         """Check the loaded settings, and give up the rights of root. Raises ConfigError."""
         variables = image_variables.take_auth_variables(dict(self._environment))
         password, _ = image_variables.read_root_password(variables)
-        container_legacy.check_volume(config, self._environment)
-        container_clone.claim_volume(
+        legacy.check_volume(config, self._environment)
+        clone_memory.claim_volume(
             config.data_dir,
             self._environment,
             is_check=self._is_check,
-            has_running_peer=lambda: bool(container_legacy.ask_peers(self.name, self.members)),
+            has_running_peer=lambda: bool(legacy.ask_peers(self.name, self.members)),
         )
         is_strict = self._is_check or self.peer_scheme == "https"
         if is_strict and not variables:  # with one of them, `judge_start` decides
             _check_protected(config, self._environment.get(PUBLISH_IP, ""))
         config.follows_root_password = True
         if password and self.peer_scheme == "http" and not self._is_check:
-            container_legacy.keep_stored_password(config, password)
+            legacy.keep_stored_password(config, password)
         # A plain cluster of 0.9.0 ran as root, and its override file may mount files that only root can read.
         if is_strict and os.geteuid() == 0:
             _become_member_user(config)
@@ -198,7 +198,7 @@ def _own_files(config: Config) -> Iterator[Path]:
     trees = [config.data_dir, *filter(None, [config.wal_dir])]
     if config.backup_url and (archive := directory_of(config)) is not None:
         if archive.is_relative_to(BACKUP):
-            container_clone.install_archive(archive)
+            clone_memory.install_archive(archive)
         if is_directory(archive):
             yield archive
             trees += [path for path in archive.iterdir() if TIMELINE_ID.fullmatch(path.name)]
