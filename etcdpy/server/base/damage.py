@@ -65,7 +65,7 @@ class Phase(Enum):
     HALTED_LAST_COPY = auto()
 
 
-class Cause(Enum):
+class PhaseTrigger(Enum):
     """The reason for a change of the phase."""
 
     FINDING = auto()
@@ -83,62 +83,62 @@ class Cause(Enum):
 
 # Every permitted transition: phase -> cause -> next phase. `Damage.move` enforces it. Nothing leads out of
 # the halted phases: a new database comes with a new machine.
-TRANSITIONS: Final[dict[Phase, dict[Cause, Phase]]] = {
+TRANSITIONS: Final[dict[Phase, dict[PhaseTrigger, Phase]]] = {
     Phase.HEALTHY: {
-        Cause.FINDING: Phase.DAMAGED,
-        Cause.OUTVOTED: Phase.OUTVOTED,
-        Cause.STALL: Phase.STALLED,
+        PhaseTrigger.FINDING: Phase.DAMAGED,
+        PhaseTrigger.OUTVOTED: Phase.OUTVOTED,
+        PhaseTrigger.STALL: Phase.STALLED,
     },
     Phase.STALLED: {
-        Cause.FINDING: Phase.DAMAGED,
-        Cause.OUTVOTED: Phase.OUTVOTED,
-        Cause.HEALTHY_PEER: Phase.READ_ONLY,
-        Cause.NO_HEALTHY_PEER: Phase.STALLED,
-        Cause.FLUSHED: Phase.HEALTHY,
+        PhaseTrigger.FINDING: Phase.DAMAGED,
+        PhaseTrigger.OUTVOTED: Phase.OUTVOTED,
+        PhaseTrigger.HEALTHY_PEER: Phase.READ_ONLY,
+        PhaseTrigger.NO_HEALTHY_PEER: Phase.STALLED,
+        PhaseTrigger.FLUSHED: Phase.HEALTHY,
     },
     Phase.READ_ONLY: {
-        Cause.FINDING: Phase.DAMAGED,
-        Cause.OUTVOTED: Phase.OUTVOTED,
-        Cause.HEALTHY_PEER: Phase.READ_ONLY,
-        Cause.NO_HEALTHY_PEER: Phase.STALLED,
-        Cause.FLUSHED: Phase.HEALTHY,
+        PhaseTrigger.FINDING: Phase.DAMAGED,
+        PhaseTrigger.OUTVOTED: Phase.OUTVOTED,
+        PhaseTrigger.HEALTHY_PEER: Phase.READ_ONLY,
+        PhaseTrigger.NO_HEALTHY_PEER: Phase.STALLED,
+        PhaseTrigger.FLUSHED: Phase.HEALTHY,
     },
     Phase.OUTVOTED: {
-        Cause.FINDING: Phase.DAMAGED,
-        Cause.NOT_OUTVOTED: Phase.HEALTHY,
+        PhaseTrigger.FINDING: Phase.DAMAGED,
+        PhaseTrigger.NOT_OUTVOTED: Phase.HEALTHY,
     },
     Phase.DAMAGED: {
-        Cause.HALT: Phase.HALTED,
-        Cause.CLEAN_PASS: Phase.HEALTHY,
-        Cause.HEALTHY_PEER: Phase.DAMAGED,
-        Cause.NO_HEALTHY_PEER: Phase.LAST_COPY,
-        Cause.PULL: Phase.PULLING,
+        PhaseTrigger.HALT: Phase.HALTED,
+        PhaseTrigger.CLEAN_PASS: Phase.HEALTHY,
+        PhaseTrigger.HEALTHY_PEER: Phase.DAMAGED,
+        PhaseTrigger.NO_HEALTHY_PEER: Phase.LAST_COPY,
+        PhaseTrigger.PULL: Phase.PULLING,
     },
     Phase.PULLING: {
-        Cause.HALT: Phase.HALTED_PULLING,
-        Cause.HEALTHY_PEER: Phase.PULLING,
-        Cause.STOP_PULLING: Phase.DAMAGED,
+        PhaseTrigger.HALT: Phase.HALTED_PULLING,
+        PhaseTrigger.HEALTHY_PEER: Phase.PULLING,
+        PhaseTrigger.STOP_PULLING: Phase.DAMAGED,
     },
     Phase.LAST_COPY: {
-        Cause.HALT: Phase.HALTED_LAST_COPY,
-        Cause.CLEAN_PASS: Phase.HEALTHY,
-        Cause.HEALTHY_PEER: Phase.DAMAGED,
-        Cause.NO_HEALTHY_PEER: Phase.LAST_COPY,
-        Cause.OUTVOTED: Phase.DAMAGED,
+        PhaseTrigger.HALT: Phase.HALTED_LAST_COPY,
+        PhaseTrigger.CLEAN_PASS: Phase.HEALTHY,
+        PhaseTrigger.HEALTHY_PEER: Phase.DAMAGED,
+        PhaseTrigger.NO_HEALTHY_PEER: Phase.LAST_COPY,
+        PhaseTrigger.OUTVOTED: Phase.DAMAGED,
     },
     Phase.HALTED: {
-        Cause.HEALTHY_PEER: Phase.HALTED,
-        Cause.NO_HEALTHY_PEER: Phase.HALTED_LAST_COPY,
-        Cause.PULL: Phase.HALTED_PULLING,
+        PhaseTrigger.HEALTHY_PEER: Phase.HALTED,
+        PhaseTrigger.NO_HEALTHY_PEER: Phase.HALTED_LAST_COPY,
+        PhaseTrigger.PULL: Phase.HALTED_PULLING,
     },
     Phase.HALTED_PULLING: {
-        Cause.HEALTHY_PEER: Phase.HALTED_PULLING,
-        Cause.STOP_PULLING: Phase.HALTED,
+        PhaseTrigger.HEALTHY_PEER: Phase.HALTED_PULLING,
+        PhaseTrigger.STOP_PULLING: Phase.HALTED,
     },
     Phase.HALTED_LAST_COPY: {
-        Cause.HEALTHY_PEER: Phase.HALTED,
-        Cause.NO_HEALTHY_PEER: Phase.HALTED_LAST_COPY,
-        Cause.OUTVOTED: Phase.HALTED,
+        PhaseTrigger.HEALTHY_PEER: Phase.HALTED,
+        PhaseTrigger.NO_HEALTHY_PEER: Phase.HALTED_LAST_COPY,
+        PhaseTrigger.OUTVOTED: Phase.HALTED,
     },
 }
 
@@ -219,14 +219,14 @@ class Damage:
             return Health.DISPUTED
         return Health.DAMAGED if self.is_found else Health.HEALTHY
 
-    def move(self, cause: Cause) -> None:
+    def move(self, cause: PhaseTrigger) -> None:
         """Change to the phase that `TRANSITIONS` specifies for `cause`."""
         phase = TRANSITIONS[self.phase].get(cause)
         assert phase is not None, f"{self.phase.name} has no transition for {cause.name}"
         self.phase = phase
         self.is_healthy = phase is Phase.HEALTHY
 
-    def maybe_move(self, cause: Cause) -> bool:
+    def maybe_move(self, cause: PhaseTrigger) -> bool:
         """Like `move`, for a cause that a graver phase ignores. Return whether it has a transition."""
         has_transition = cause in TRANSITIONS[self.phase]
         if has_transition:
@@ -238,14 +238,14 @@ class Damage:
         if len(self.findings) >= FINDINGS_MAX or finding in self.findings:
             return False
         if not self.findings:
-            self.move(Cause.FINDING)
+            self.move(PhaseTrigger.FINDING)
         self.findings.append(finding)
         return True
 
     def halt(self) -> None:
         """Enter a halted phase. There must be a finding."""
         if not self.is_halted:
-            self.move(Cause.HALT)
+            self.move(PhaseTrigger.HALT)
 
     def lose_file(self) -> None:
         """Record that the database is an empty stand-in. There must be a finding."""
@@ -258,7 +258,7 @@ class Damage:
             return
         self.findings = findings[:FINDINGS_MAX]
         if not findings:
-            self.move(Cause.CLEAN_PASS)
+            self.move(PhaseTrigger.CLEAN_PASS)
             self.set_opponents(self.opponents, self.is_outvoted, self.is_undecided)
 
     def set_opponents(self, opponents: list[int], is_outvoted: bool, is_undecided: bool = False) -> None:
@@ -266,4 +266,4 @@ class Damage:
         self.opponents = opponents
         self.is_outvoted = is_outvoted
         self.is_undecided = is_undecided
-        self.maybe_move(Cause.OUTVOTED if self.is_contradicted else Cause.NOT_OUTVOTED)
+        self.maybe_move(PhaseTrigger.OUTVOTED if self.is_contradicted else PhaseTrigger.NOT_OUTVOTED)

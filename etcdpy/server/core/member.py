@@ -17,7 +17,7 @@ from etcdpy.raft.errors import LogDiverged
 from etcdpy.raft.messages import Role
 from etcdpy.server.apply.repeated_logins import repeat_login
 from etcdpy.server.apply.requests import wrap_request
-from etcdpy.server.base.damage import Cause
+from etcdpy.server.base.damage import PhaseTrigger
 from etcdpy.server.base.errors import (
     RequestTooLarge,
     Stopped,
@@ -447,7 +447,7 @@ class Member:
         if damage.add(finding):
             member_log.found_damage(self.log, finding)
         if is_alone:
-            damage.maybe_move(Cause.NO_HEALTHY_PEER)
+            damage.maybe_move(PhaseTrigger.NO_HEALTHY_PEER)
         elif not finding.is_record:
             # A damaged record fails its checksum when it is read. Other damage, as in the index, goes
             # unnoticed, so applying an entry could give another result here than on the peers.

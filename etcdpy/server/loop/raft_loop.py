@@ -16,7 +16,7 @@ from mypy_extensions import mypyc_attr
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.raft.messages import MessageType, Role
 from etcdpy.server.apply.repeated_logins import repeat_forwarded_login
-from etcdpy.server.base.damage import Cause
+from etcdpy.server.base.damage import PhaseTrigger
 from etcdpy.server.base.errors import LeaderChanged
 from etcdpy.server.base.proposals import Result
 from etcdpy.server.core import member_log
@@ -588,8 +588,8 @@ class _FlushMonitor:
         if 2 * held_ticks >= deadline_ticks:
             self._stalls.record(member.clock(), held_ticks * self._tick_s, is_stalled=is_stalled)
         if is_stalled:
-            if damage.maybe_move(Cause.STALL):
+            if damage.maybe_move(PhaseTrigger.STALL):
                 member_log.flush_stalled(member.log)
         elif damage.is_stalled:
-            damage.move(Cause.FLUSHED)
+            damage.move(PhaseTrigger.FLUSHED)
             member_log.flush_resumed(member.log)

@@ -11,7 +11,7 @@ lazy from pathlib import Path
 
 from etcdpy.foundation.advice import fit_to_place
 from etcdpy.foundation.systems.files import PINS_MAPPED_FILES
-from etcdpy.server.base.damage import Cause, Health
+from etcdpy.server.base.damage import Health, PhaseTrigger
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.repair.failed_transfers import FailedTransfers
 from etcdpy.server.repair.file_decisions import (
@@ -176,10 +176,10 @@ class Repair:
         if fallback is Fallback.UNDECIDED:
             return
         if fallback is Fallback.PEER:
-            damage.maybe_move(Cause.HEALTHY_PEER)
+            damage.maybe_move(PhaseTrigger.HEALTHY_PEER)
         elif fallback is Fallback.SELF:
             self._stop_pulling()
-            damage.move(Cause.NO_HEALTHY_PEER)
+            damage.move(PhaseTrigger.NO_HEALTHY_PEER)
         stalls_s = {
             peer: report.stall_s for peer, report in reports.items() if report and report.stall_s is not None
         }
@@ -296,7 +296,7 @@ class Repair:
             self._databases.drop_damaged()
             member.log.warn("requesting a database for the repair", source=f"{self._source:x}")
         if not self.is_pulling:
-            member.state.damage.move(Cause.PULL)
+            member.state.damage.move(PhaseTrigger.PULL)
             self._wanted = (member.clock(), self._oldest_index())
         member.state.lessor.demote()  # a leader that could not hand over would miss revocations
         self._asked.add(self._source)
@@ -319,7 +319,7 @@ class Repair:
 
     def _stop_pulling(self) -> None:
         if self.is_pulling:
-            self._member.state.damage.move(Cause.STOP_PULLING)
+            self._member.state.damage.move(PhaseTrigger.STOP_PULLING)
             self._end_request()
 
     def state_replaced(self) -> None:

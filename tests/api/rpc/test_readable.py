@@ -13,7 +13,7 @@ from etcdpy.api.rpc.services.lease import Lease
 from etcdpy.api.rpc.services.long_read import LongRead
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.damage import Cause
+from etcdpy.server.base.damage import PhaseTrigger
 from etcdpy.server.base.proposals import Result
 from etcdpy.server.repair.damage_guard import DamageGuard, Guard
 from etcdpy.state.mvcc.errors import Finding
@@ -104,7 +104,7 @@ class WaitingRead(Bench):
 
     def find_damage(self):
         self.member.state.damage.add(Finding("a wrong index entry", KEY))
-        self.member.state.damage.move(Cause.NO_HEALTHY_PEER)
+        self.member.state.damage.move(PhaseTrigger.NO_HEALTHY_PEER)
         self.member.guard.check_keys([])  # the check of the next write would note the entry
 
     def compact(self):

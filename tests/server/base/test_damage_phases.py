@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from etcdpy.server.base.damage import TRANSITIONS, Cause, Damage, Phase
+from etcdpy.server.base.damage import TRANSITIONS, Damage, Phase, PhaseTrigger
 from etcdpy.state.mvcc.errors import Finding
 
 pytestmark = pytest.mark.land
@@ -18,17 +18,23 @@ EVENTS = {
     "outvoted": lambda damage: damage.set_opponents([2, 3], True),
     "undecided": lambda damage: damage.set_opponents([2], False, True),
     "agreed": lambda damage: damage.set_opponents([], False),
-    "alone": lambda damage: damage.is_contradicted or damage.maybe_move(Cause.NO_HEALTHY_PEER),
+    "alone": lambda damage: damage.is_contradicted or damage.maybe_move(PhaseTrigger.NO_HEALTHY_PEER),
     **{
         cause.name: lambda damage, cause=cause: damage.maybe_move(cause)
-        for cause in (Cause.HEALTHY_PEER, Cause.PULL, Cause.STOP_PULLING, Cause.STALL, Cause.FLUSHED)
+        for cause in (
+            PhaseTrigger.HEALTHY_PEER,
+            PhaseTrigger.PULL,
+            PhaseTrigger.STOP_PULLING,
+            PhaseTrigger.STALL,
+            PhaseTrigger.FLUSHED,
+        )
     },
 }
 
 
 def test_each_phase_can_be_reached_and_each_cause_is_used():
     assert set(TRANSITIONS) == {phase for row in TRANSITIONS.values() for phase in row.values()} == set(Phase)
-    assert {cause for row in TRANSITIONS.values() for cause in row} == set(Cause)
+    assert {cause for row in TRANSITIONS.values() for cause in row} == set(PhaseTrigger)
 
 
 @given(st.lists(st.sampled_from(sorted(EVENTS)), min_size=10))

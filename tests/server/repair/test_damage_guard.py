@@ -16,7 +16,7 @@ from etcdpy.proto import health_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.agreement.comparison import Comparison
 from etcdpy.server.background.lease_expiry import LeaseExpiry
-from etcdpy.server.base.damage import Cause, Phase
+from etcdpy.server.base.damage import Phase, PhaseTrigger
 from etcdpy.server.base.errors import UnreadableResponse
 from etcdpy.server.loop import raft_loop
 from etcdpy.server.repair.damage_guard import DamageGuard
@@ -317,7 +317,7 @@ async def test_a_member_whose_flush_has_stalled_serves_only_reads(tmp_path, monk
     monkeypatch.setattr(raft_loop.RaftLoop, "_check_flush", lambda _: None)
     async with damaged(tmp_path, 3) as scene:
         damage = scene.member.state.damage
-        damage.move(Cause.STALL)
+        damage.move(PhaseTrigger.STALL)
         await wait_until(lambda: damage.phase is Phase.READ_ONLY)
         write = pb.PutRequest(key=b"a")
         for path, request in [
@@ -333,7 +333,7 @@ async def test_a_member_whose_flush_has_stalled_serves_only_reads(tmp_path, monk
             KV + "Txn", pb.TxnRequest(success=[{"request_range": {"key": b"a"}}]), pb.TxnResponse
         )
         assert await scene.readiness() == {False}
-        damage.move(Cause.FLUSHED)
+        damage.move(PhaseTrigger.FLUSHED)
         await scene.put(b"a")
         assert await scene.readiness() == {True}
 

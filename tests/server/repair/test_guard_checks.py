@@ -7,7 +7,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import MessageTxn
-from etcdpy.server.base.damage import Cause, Damage
+from etcdpy.server.base.damage import Damage, PhaseTrigger
 from etcdpy.server.base.errors import Damaged, DataLoss, Outvoted
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.state.mvcc.errors import Finding
@@ -30,7 +30,7 @@ def test_an_outvoted_member_is_called_damaged_only_after_a_finding(member):
 def test_a_damaged_index_entry_blocks_its_key_but_a_damaged_record_does_not(member):
     member.state.damage.add(Finding("record", b"a", is_record=True))
     member.state.damage.add(Finding("index entry", b"b"))
-    member.state.damage.move(Cause.NO_HEALTHY_PEER)
+    member.state.damage.move(PhaseTrigger.NO_HEALTHY_PEER)
     DamageGuard(member).check_keys([(b"a", b"b", 0), (b"c", b"\0", 0)])
     with pytest.raises(DataLoss, match="'b'"):
         DamageGuard(member).check_keys([(b"b", b"\0", 0)])
