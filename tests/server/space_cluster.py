@@ -10,7 +10,7 @@ from tests.server.three_members import ThreeMembers
 if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
     from etcdpy.server.space.actions import Action
-    from etcdpy.server.space.own_alarm import Cause
+    from etcdpy.server.space.own_alarm import AlarmCause
     from tests.simulation.machine import Process
 
 MB = 1_000_000
@@ -47,7 +47,7 @@ class SpaceCluster(ThreeMembers):
         """Return the ids in the alarms that any member knows."""
         return {member_id for one in self.processes for _, member_id in one.member.state.alarms.active}
 
-    def cause(self, process: Process) -> Cause:
+    def cause(self, process: Process) -> AlarmCause:
         return process.runtime.background.space.alarm.cause
 
     def restart(self, process: Process) -> Process:

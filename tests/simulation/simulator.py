@@ -16,7 +16,7 @@ from zlib import crc32
 from etcdpy.raft.messages import Message
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.base.space_report import has_room
-from etcdpy.server.space.own_alarm import Cause
+from etcdpy.server.space.own_alarm import AlarmCause
 from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.bootstrap import Cluster, new_cluster
 from etcdpy.storage.backend import Bucket, budget
@@ -394,9 +394,9 @@ def _has_short_leases(process: Process) -> bool:
 def _must_clear_alarm(processes: list[Process]) -> bool:
     """Return whether a member still has a quota alarm although every member's live data fits the quota."""
     states = [process.member.state for process in processes]
-    return any(process.runtime.background.space.alarm.cause is Cause.QUOTA for process in processes) and all(
-        has_room(state.backend.live_bytes, state.quota.limit_bytes) for state in states
-    )
+    return any(
+        process.runtime.background.space.alarm.cause is AlarmCause.QUOTA for process in processes
+    ) and all(has_room(state.backend.live_bytes, state.quota.limit_bytes) for state in states)
 
 
 def _format_event(event: tuple[Any, ...]) -> str:

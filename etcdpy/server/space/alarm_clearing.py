@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from etcdpy.server.apply.alarms import NOSPACE, name_of
 from etcdpy.server.base.space_report import ROOM_SHARE, SpaceReport, has_room
 from etcdpy.server.space.actions import Action, Actions
-from etcdpy.server.space.own_alarm import Cause, OwnAlarm
+from etcdpy.server.space.own_alarm import AlarmCause, OwnAlarm
 from etcdpy.server.space.volumes import RESUME_BYTES_MIN, VolumeMonitor
 lazy from etcdpy.server.base.peers import PeerRequests
 lazy from etcdpy.server.base.proposals import Result
@@ -76,7 +76,7 @@ class AlarmClearing:
             self._peers.fetch_space(self._check_peers, needs_size=True)
 
     def _has_waited(self, now: float, room_since: float) -> bool:
-        wait_s = VOLUME_ROOM_S_MIN if self._alarm.cause is Cause.VOLUME else ROOM_S_MIN
+        wait_s = VOLUME_ROOM_S_MIN if self._alarm.cause is AlarmCause.VOLUME else ROOM_S_MIN
         is_over = now >= room_since + wait_s * self._scale or self._defragmentation.finished_at > room_since
         return is_over and now >= self._retry_at
 
@@ -84,17 +84,17 @@ class AlarmClearing:
         """Return whether the cause of this member's alarm is resolved, given this database size."""
         state = self._member.state
         cause = self._alarm.cause
-        if cause is Cause.VOLUME:
+        if cause is AlarmCause.VOLUME:
             is_settled = not state.store.compactor.is_pending
             return (
                 is_settled
                 and self._volumes.has_room_to_resume
                 and self._fits(size_bytes, state.quota.limit_bytes)
             )
-        return cause is Cause.QUOTA and self._fits(size_bytes, state.quota.limit_bytes)
+        return cause is AlarmCause.QUOTA and self._fits(size_bytes, state.quota.limit_bytes)
 
     def _fits(self, size_bytes: int, quota_bytes: int) -> bool:
-        if self._alarm.cause is Cause.VOLUME and size_bytes < quota_bytes:
+        if self._alarm.cause is AlarmCause.VOLUME and size_bytes < quota_bytes:
             return True
         return has_room(size_bytes, quota_bytes)
 
@@ -104,7 +104,7 @@ class AlarmClearing:
             return "only an operator can decide that the data is repaired"
         if member_id != self._member.member_id:
             return "it belongs to another member"
-        if self._alarm.cause is Cause.OPERATOR:
+        if self._alarm.cause is AlarmCause.OPERATOR:
             return "it was set by hand, or its cause is unknown"
         return "" if self._member.config.auto_maintenance else "--auto-maintenance is off"
 
@@ -126,7 +126,7 @@ class AlarmClearing:
         return self._has_room(backend.quota_bytes) and not (is_copying and self._is_for_short_volume())
 
     def _is_for_short_volume(self) -> bool:
-        return self._alarm.cause is Cause.VOLUME and self._volumes.writable_bytes is not None
+        return self._alarm.cause is AlarmCause.VOLUME and self._volumes.writable_bytes is not None
 
     def _check_peers(self, reports: Mapping[int, SpaceReport | None]) -> None:
         for member_id, report in sorted(reports.items()):
@@ -136,7 +136,7 @@ class AlarmClearing:
                 reason = f"the size of member {member_id:x} cannot be read from /metrics at its client URLs"
             elif not self._fits(report.size_bytes, report.quota_bytes):
                 reason = f"member {member_id:x} is not below {ROOM_SHARE:.0%} of its quota yet"
-            elif self._alarm.cause is Cause.VOLUME and _is_short_of_disk(report):
+            elif self._alarm.cause is AlarmCause.VOLUME and _is_short_of_disk(report):
                 reason = f"the volume of member {member_id:x} is still full"
             else:
                 continue

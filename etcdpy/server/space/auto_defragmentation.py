@@ -13,7 +13,7 @@ from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.base.space_report import ROOM_SHARE, SpaceReport, has_room
 from etcdpy.server.space.actions import Action, Actions
 from etcdpy.server.space.defragmentation import defragment
-from etcdpy.server.space.own_alarm import Cause, OwnAlarm
+from etcdpy.server.space.own_alarm import AlarmCause, OwnAlarm
 lazy from etcdpy.server.base.peers import PeerRequests
 lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.server.snapshots.sending import SnapshotTransfers
@@ -134,7 +134,7 @@ class AutoDefragmentation:
 
     def _frees_full_volume(self) -> bool:
         """Return whether writes are blocked by this member's full volume and defragmenting would help."""
-        if self._alarm.cause is not Cause.VOLUME or not self._volumes.has_room_for_copy:
+        if self._alarm.cause is not AlarmCause.VOLUME or not self._volumes.has_room_for_copy:
             return False
         backend = self._member.state.backend
         gain = backend.size_bytes - backend.defragmented_bytes

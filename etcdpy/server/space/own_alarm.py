@@ -30,7 +30,7 @@ SKIPPED_ENTRIES_MAX = 1024
 _UNREADABLE: tuple[type[Exception], ...] = (DecodeError, *READ_ERRORS)
 
 
-class Cause(IntEnum):
+class AlarmCause(IntEnum):
     """Why the alarm is active. The values are persisted. If there are several causes, the highest wins."""
 
     NONE = 0
@@ -53,21 +53,21 @@ class OwnAlarm:
         self.is_raising = False
 
     @property
-    def cause(self) -> Cause:
+    def cause(self) -> AlarmCause:
         """The cause of the alarm: NONE if it is not active, and OPERATOR if its origin is unknown."""
         member = self._member
         if (NOSPACE, member.member_id) not in member.state.alarms.active:
-            return Cause.NONE
-        return self._stored_cause() or Cause.OPERATOR
+            return AlarmCause.NONE
+        return self._stored_cause() or AlarmCause.OPERATOR
 
     def raise_for_quota(self, done: Callable[[], None] | None = None) -> None:
         """Propose the alarm, which blocks writes cluster-wide. Call `done` when the proposal completes."""
         if done is not None:
             self._callbacks.append(done)
-        self._raise(Cause.QUOTA)
+        self._raise(AlarmCause.QUOTA)
 
     def raise_for_volume(self) -> None:
-        self._raise(Cause.VOLUME)
+        self._raise(AlarmCause.VOLUME)
 
     def clear(self, done: Done) -> None:
         """Propose deactivating the alarm."""
@@ -84,30 +84,30 @@ class OwnAlarm:
         elif request.action == AlarmRequest.DEACTIVATE:
             backend.delete(Bucket.IDENTITY, CAUSE_KEY)
 
-    def cause_at(self, index: int) -> Cause:
+    def cause_at(self, index: int) -> AlarmCause:
         """Return the cause for the database that repairs this one and ends at `index`, or NONE if unknown."""
         member = self._member
         node = self._member.node
         first = max(member.applied_index, member.state.backend.consistent_index) + 1
         is_intact = all(finding.is_record for finding in member.state.damage.findings)
         if not is_intact or first < node.first_index or index - first >= SKIPPED_ENTRIES_MAX:
-            return Cause.NONE
+            return AlarmCause.NONE
         try:
             cause = self.cause
             for entry in node.entries(first, index) if cause and first <= index else ():
                 decoded = decode_entry(entry.data) if entry.data and not entry.type else None
                 if decoded is not None and decoded[0] == "alarm" and decoded[1].memberID == member.member_id:
-                    return Cause.NONE
+                    return AlarmCause.NONE
         except _UNREADABLE:
-            return Cause.NONE
+            return AlarmCause.NONE
         return cause
 
-    def restore(self, cause: Cause) -> None:
+    def restore(self, cause: AlarmCause) -> None:
         """Store the result of `cause_at` in the new database."""
         if cause:
             self._member.state.backend.put(Bucket.IDENTITY, CAUSE_KEY, bytes((cause,)))
 
-    def _raise(self, cause: Cause) -> None:
+    def _raise(self, cause: AlarmCause) -> None:
         if self.is_raising:
             return
         self.is_raising = True
@@ -129,14 +129,14 @@ class OwnAlarm:
     def _request(self, action: AlarmRequest.AlarmAction) -> AlarmRequest:
         return AlarmRequest(action=action, memberID=self._member.member_id, alarm=NOSPACE)
 
-    def _stored_cause(self) -> Cause:
+    def _stored_cause(self) -> AlarmCause:
         stored = self._member.state.backend.get(Bucket.IDENTITY, CAUSE_KEY)
-        return Cause(min(int.from_bytes(stored or b""), Cause.OPERATOR))
+        return AlarmCause(min(int.from_bytes(stored or b""), AlarmCause.OPERATOR))
 
-    def _cause_of(self, entry: bytes) -> Cause:
+    def _cause_of(self, entry: bytes) -> AlarmCause:
         try:
             request_id = InternalRaftRequest.FromString(entry).header.ID
         except DecodeError:
-            return Cause.OPERATOR
+            return AlarmCause.OPERATOR
         number = (request_id >> LOW_BITS) - self._id_prefix
-        return Cause(number) if number in (Cause.QUOTA, Cause.VOLUME) else Cause.OPERATOR
+        return AlarmCause(number) if number in (AlarmCause.QUOTA, AlarmCause.VOLUME) else AlarmCause.OPERATOR

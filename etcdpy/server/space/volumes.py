@@ -24,7 +24,7 @@ from etcdpy.server.base.errors import NoRoomToDelete
 from etcdpy.server.space.actions import Action, Actions
 from etcdpy.server.space.delete_size import DeletingRequest, estimate_delete
 from etcdpy.server.space.history_limit import COPY_SHARE, HistoryLimit, database_bytes_max
-from etcdpy.server.space.own_alarm import Cause, OwnAlarm
+from etcdpy.server.space.own_alarm import AlarmCause, OwnAlarm
 from etcdpy.server.space.thresholds import PEER_BYTES_MIN, PLENTY_BYTES, is_volume_low, reserve_bytes
 from etcdpy.server.space.waiting_flush import WaitingFlush
 from etcdpy.server.startup.bootstrap import layout
@@ -247,7 +247,7 @@ class VolumeMonitor:
             log_room += wal.available_bytes // segment * segment
             writable = min(room // FILE_FACTOR, log_room)
         writable = min(writable, (history_room - unwritten) // FILE_FACTOR)
-        if self._alarm.cause is Cause.VOLUME:  # a defragmentation flushes first, and may use the reserve
+        if self._alarm.cause is AlarmCause.VOLUME:  # a defragmentation flushes first, and may use the reserve
             backend.keep_free(0)
             self._copy_gives_way = False
         else:
@@ -349,7 +349,7 @@ class VolumeMonitor:
         return member.member_id in voters and others <= len(voters) // 2
 
     def _raise_alarm(self) -> None:
-        if self._alarm.cause >= Cause.VOLUME or self._alarm.is_raising or not self._member.leader_id:
+        if self._alarm.cause >= AlarmCause.VOLUME or self._alarm.is_raising or not self._member.leader_id:
             return
         self._actions.record(
             Action.RAISE_ALARM,

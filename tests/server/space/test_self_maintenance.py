@@ -7,7 +7,7 @@ from etcdpy.proto.wire.kv_requests import DecodedPut
 from etcdpy.server.base.errors import NoSpace
 from etcdpy.server.base.space_report import SpaceReport
 from etcdpy.server.space.actions import Action
-from etcdpy.server.space.own_alarm import Cause
+from etcdpy.server.space.own_alarm import AlarmCause
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.backend import BackendFull
 from etcdpy.storage.backend.tally import record_bytes
@@ -49,7 +49,7 @@ def test_writes_work_within_seconds_after_a_compaction() -> None:
 @pytest.mark.parametrize("is_set_again", [False, True])
 def test_the_cause_of_an_alarm_survives_a_repair_unless_an_operator_has_set_it(is_set_again) -> None:
     cluster = full_cluster()
-    process = next(one for one in cluster.processes if cluster.cause(one) is Cause.QUOTA)
+    process = next(one for one in cluster.processes if cluster.cause(one) is AlarmCause.QUOTA)
     member = process.member
     member.note_damage(Finding("a record", is_record=True))
     member.halt()
@@ -57,7 +57,7 @@ def test_the_cause_of_an_alarm_survives_a_repair_unless_an_operator_has_set_it(i
         alarm = pb.AlarmRequest(action="ACTIVATE", alarm="NOSPACE", memberID=member.member_id)
         cluster.propose(cluster.others(process)[0], "alarm", alarm)
     cluster.run_until(lambda: not member.state.damage.is_found)
-    assert cluster.cause(process) is (Cause.OPERATOR if is_set_again else Cause.QUOTA)
+    assert cluster.cause(process) is (AlarmCause.OPERATOR if is_set_again else AlarmCause.QUOTA)
 
 
 def test_without_auto_maintenance_nothing_happens() -> None:
@@ -91,7 +91,7 @@ def test_an_alarm_that_is_set_by_hand_after_the_members_own_one_was_disarmed_sta
     for action in ("DEACTIVATE", "ACTIVATE"):
         request = pb.AlarmRequest(action=action, memberID=process.member.member_id, alarm="NOSPACE")
         cluster.propose(process, "alarm", request)
-    assert cluster.cause(process) is Cause.OPERATOR
+    assert cluster.cause(process) is AlarmCause.OPERATOR
 
 
 @pytest.mark.release
@@ -103,9 +103,9 @@ def test_a_member_knows_its_alarm_after_a_crash(is_flushed: bool) -> None:
         process.backend.should_flush = lambda now: False
     assert not process.api.has_space(DecodedPut(b"key", bytes(QUOTA), 0))
     cluster.run_for(0.5)
-    assert cluster.cause(process) is Cause.QUOTA
+    assert cluster.cause(process) is AlarmCause.QUOTA
     process = cluster.restart(process)
-    assert (cluster.cause(process) is Cause.QUOTA) == is_flushed
+    assert (cluster.cause(process) is AlarmCause.QUOTA) == is_flushed
     cluster.run_until(lambda: not cluster.alarms())
     assert count(process, Action.CLEAR_ALARM) == 1
 

@@ -9,7 +9,7 @@ from etcdpy.raft.messages import Message, MessageType, Snapshot
 from etcdpy.server.base.errors import NoRoomToDelete, NoSpace
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.history_limit import HistoryLimit
-from etcdpy.server.space.own_alarm import Cause
+from etcdpy.server.space.own_alarm import AlarmCause
 from etcdpy.server.space.thresholds import PEER_BYTES_MIN
 from etcdpy.storage.backend.errors import VolumeFull
 from etcdpy.storage.backend.volume import Volume
@@ -89,7 +89,7 @@ def test_the_alarm_for_a_volume_ends_when_there_is_room_with_a_margin() -> None:
     assert is_admitted(leader, PUT)
     set_free(leader, 10 * MB)
     cluster.run_for(2)
-    assert cluster.cause(leader) is Cause.VOLUME
+    assert cluster.cause(leader) is AlarmCause.VOLUME
     assert not is_admitted(leader, PUT)
     follower = next(one for one in cluster.others(leader) if one.member.state.alarms.active)
     assert not is_admitted(follower, PUT), "its proposal would be written to the leader's log"
@@ -97,7 +97,7 @@ def test_the_alarm_for_a_volume_ends_when_there_is_room_with_a_margin() -> None:
     cluster.propose(leader, "delete_range", pb.DeleteRangeRequest(key=b"key"))
     set_free(leader, 25 * MB)
     cluster.run_for(10)
-    assert cluster.cause(leader) is Cause.VOLUME
+    assert cluster.cause(leader) is AlarmCause.VOLUME
     set_free(leader, 900 * MB)
     cluster.run_for(6)
     assert [count(leader, one) for one in (Action.RAISE_ALARM, Action.CLEAR_ALARM)] == [1, 1]
@@ -112,7 +112,7 @@ def test_no_write_enters_the_log_during_the_alarm_of_a_short_volume(free: int, i
     cluster, leader = needed_leader()
     cluster.put(b"key", bytes(MB), count=3)
     set_free(leader, 10 * MB)
-    cluster.run_until(lambda: cluster.cause(leader) is Cause.VOLUME)
+    cluster.run_until(lambda: cluster.cause(leader) is AlarmCause.VOLUME)
     set_free(leader, free)
     cluster.run_for(3)
     assert leader.runtime.background.space.volumes.writable_bytes > PEER_BYTES_MIN
@@ -128,7 +128,7 @@ def test_a_defragmentation_right_after_the_alarm_may_use_the_reserve(monkeypatch
     monkeypatch.setattr(leader.member.state.backend, "keep_free", kept.append)
     while is_admitted(leader, pb.PutRequest(key=b"key", value=bytes(MB))):
         pass
-    cluster.run_until(lambda: cluster.cause(leader) is Cause.VOLUME)
+    cluster.run_until(lambda: cluster.cause(leader) is AlarmCause.VOLUME)
     assert kept[-1] > 20 * MB
     leader.member.state.backend.growth_bytes = 5 * MB
     leader.api.defragment(lambda _: None)
@@ -296,7 +296,7 @@ def test_the_alarm_comes_before_a_segment_that_does_not_fit_on_the_volume_of_the
         cluster.propose(leader, "put", put)
         before, left = left, storage.segment_room[0]
         assert 0 < left < before
-    cluster.run_until(lambda: cluster.cause(leader) is Cause.VOLUME)
+    cluster.run_until(lambda: cluster.cause(leader) is AlarmCause.VOLUME)
     assert logged(cluster, WARNING)[0]["path"].endswith("wal")
 
 
