@@ -12,7 +12,7 @@ from etcdpy.operations.fencing import codec, rule
 from etcdpy.operations.fencing.files import SET_ASIDE_NAME, is_set_aside
 from etcdpy.operations.fencing.records import History, MemberReport
 from etcdpy.server.startup.bootstrap import layout
-from etcdpy.server.startup.fence import Cause
+from etcdpy.server.startup.fence import FenceCause
 from etcdpy.server.startup.unfinished_recovery import read_resume_command
 from etcdpy.state.cluster.bootstrap import BootstrapError
 lazy from etcdpy.config.logs.logger import Logger
@@ -44,7 +44,7 @@ def check_set_aside(config: Config, log: Logger) -> None:
 
 async def check_premise(
     client: HttpClient, own: MemberReport, record: Record, read_revisions: ReadRevisions | None
-) -> Cause | None:
+) -> FenceCause | None:
     """Check that the replaced clusters are down. Return the reason to fence this member, or None.
 
     Raises:
@@ -68,11 +68,11 @@ async def check_premise(
             await asyncio.gather(read_archive(), *map(ask, set(record.peer_urls) - set(own.peer_urls)))
     verdicts = [(rule.check_premise(own.cluster_id, record, other), other) for other in found]
     if winners := [other for verdict, other in verdicts if verdict is rule.Verdict.FENCE]:
-        return Cause(f"cluster {winners[0].cluster_id:x}", evidence=_describe(winners[0], record))
+        return FenceCause(f"cluster {winners[0].cluster_id:x}", evidence=_describe(winners[0], record))
     if timeline := rule.find_grown_timeline(record, revisions):
         known = record.archived[timeline]
         evidence = f"it has revision {revisions[timeline]}, and the sources had {known}"
-        return Cause(f"the cluster of timeline {timeline} in the archive", evidence=evidence)
+        return FenceCause(f"the cluster of timeline {timeline} in the archive", evidence=evidence)
     if others := [other for verdict, other in verdicts if verdict is rule.Verdict.REFUSE]:
         evidence = "; ".join(sorted(_describe(other, record) for other in others))
         raise BootstrapError(still_running(evidence, record.revision))

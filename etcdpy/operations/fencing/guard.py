@@ -21,7 +21,7 @@ from etcdpy.operations.fencing.records import History, MemberReport
 from etcdpy.operations.fencing.writes import read_tail
 from etcdpy.server.report.metric_names import family
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
-from etcdpy.server.startup.fence import Cause
+from etcdpy.server.startup.fence import FenceCause
 lazy from etcdpy.foundation.metrics import Family
 lazy from etcdpy.net.http1.client import HttpClient
 lazy from etcdpy.operations.fencing.first_start import ReadRevisions
@@ -188,11 +188,11 @@ class Guard:
         known = () if self._cause is None else self._cause.by
         if other.cluster_id not in known:
             evidence = f"{other.name} at {other.peer_urls[0]} serves cluster {other.cluster_id:x}"
-            self._cause = Cause(left_out=unread, evidence=evidence, by=(*known, other.cluster_id))
+            self._cause = FenceCause(left_out=unread, evidence=evidence, by=(*known, other.cluster_id))
             self._enforce()
             self._fence.mark(self._member.log, self._cause)
 
-    def _end_fence(self, cause: Cause) -> bool:
+    def _end_fence(self, cause: FenceCause) -> bool:
         """End the fence if a leader or a peer's exemption shows that the old cluster is in use."""
         if not (self._member.node.has_had_leader or (cause.by and self._exemptions.cover(cause.by))):
             return False

@@ -12,7 +12,7 @@ from etcdpy.foundation.paths import is_present, list_directory
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES
 from etcdpy.foundation.systems.shells import POSIX_SHELL
-lazy from etcdpy.server.startup.fence import Cause
+lazy from etcdpy.server.startup.fence import FenceCause
 
 _RECOVER = "etcdpyutl recover"
 # Both `way_out` and the advice about a damaged log have these words.
@@ -96,7 +96,7 @@ def missed_restore(data_dir: Path, wal_dir: Path | None, peer: str) -> str:
     )
 
 
-def replaced_by_recovery(data_dir: Path, wal_dir: Path, marker: Path, cluster: str, cause: Cause) -> str:
+def replaced_by_recovery(data_dir: Path, wal_dir: Path, marker: Path, cluster: str, cause: FenceCause) -> str:
     """Return the error of an old member that is fenced."""
     go_back = f"{_RECOVER} {in_place_flags(data_dir.absolute(), wal_dir.absolute())} --go-back={cluster}"
     kept = _what_is_kept(cause.left_out, "the new cluster")
@@ -115,7 +115,7 @@ def replaced_by_recovery(data_dir: Path, wal_dir: Path, marker: Path, cluster: s
     )
 
 
-def gave_way(data_dir: Path, wal_dir: Path, marker: Path, cause: Cause) -> str:
+def gave_way(data_dir: Path, wal_dir: Path, marker: Path, cause: FenceCause) -> str:
     """Return the error of a recovered member that is fenced."""
     evidence = f": {cause.evidence}" if cause.evidence else ""
     return (

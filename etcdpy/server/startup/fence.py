@@ -18,13 +18,13 @@ from etcdpy.storage.wal.recovery import read_metadata
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 
-# Files in the WAL directory. The marker holds a `Cause` as JSON, or nothing.
+# Files in the WAL directory. The marker holds a `FenceCause` as JSON, or nothing.
 FENCED_NAME = "fenced"
 RECORD_NAME = "recovery"
 EXEMPTIONS_NAME = "exemptions"
 
 
-class Cause(NamedTuple):
+class FenceCause(NamedTuple):
     """Why a member is fenced.
 
     Attributes:
@@ -40,13 +40,15 @@ class Cause(NamedTuple):
     by: tuple[int, ...] = ()
 
 
-def read_cause(files: wal.Files, wal_dir: Path) -> Cause:
+def read_cause(files: wal.Files, wal_dir: Path) -> FenceCause:
     """Return the cause in a marker. It is empty if the disk was full, or if 0.7.0 has written it."""
     with suppress(FileNotFoundError, NotADirectoryError, ValueError, TypeError, KeyError):
         fields = json.loads(files.read(wal_dir / FENCED_NAME))
         by = tuple(map(int, fields.get("by", ())))
-        return Cause(str(fields["gave_way_to"]), int(fields["left_out"]), str(fields.get("evidence", "")), by)
-    return Cause()
+        return FenceCause(
+            str(fields["gave_way_to"]), int(fields["left_out"]), str(fields.get("evidence", "")), by
+        )
+    return FenceCause()
 
 
 class Fence:
@@ -57,7 +59,7 @@ class Fence:
         self._files = files
         self._path = wal_dir / FENCED_NAME
 
-    def read(self) -> Cause | None:
+    def read(self) -> FenceCause | None:
         """Return why the member is fenced, or None if it is not."""
         is_fenced = FENCED_NAME in self._files.list_directory(self._path.parent)
         return read_cause(self._files, self._path.parent) if is_fenced else None
@@ -75,7 +77,7 @@ class Fence:
     def remove(self) -> None:
         wal.remove_file(self._files, self._path)
 
-    def mark(self, log: Logger, cause: Cause) -> BootstrapError:
+    def mark(self, log: Logger, cause: FenceCause) -> BootstrapError:
         """Create the marker durably, and return the error that explains the fence."""
         try:
             wal.replace_file(self._files, self._path, b"")  # this needs no block of a full disk
@@ -85,7 +87,7 @@ class Fence:
             wal.replace_file(self._files, self._path, json.dumps(cause._asdict()).encode())
         return self.explain(cause)
 
-    def explain(self, cause: Cause) -> BootstrapError:
+    def explain(self, cause: FenceCause) -> BootstrapError:
         data_dir = self._config.data_dir
         wal_dir = self._path.parent
         if cause.gave_way_to:

@@ -31,7 +31,7 @@ from etcdpy.server.startup.bootstrap import (
     layout,
     read_cluster,
 )
-from etcdpy.server.startup.fence import FENCED_NAME, RECORD_NAME, Cause
+from etcdpy.server.startup.fence import FENCED_NAME, RECORD_NAME, FenceCause
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.member import ChangeContext, MemberRecord, encode_context
 from etcdpy.state.cluster.membership import CLUSTER_VERSION_KEY
@@ -376,7 +376,7 @@ def test_any_peer_can_repair_but_only_a_voter_can_replace(at_snapshot, roles, is
 @pytest.mark.parametrize("is_forced", [False, True])
 def test_a_fenced_member_runs_only_if_a_peer_can_end_its_fence(at_snapshot, gave_way_to, is_forced):
     twin = crashed(at_snapshot, KEEPS_ALL)
-    marker = json.dumps(Cause(gave_way_to)._asdict()).encode()
+    marker = json.dumps(FenceCause(gave_way_to)._asdict()).encode()
     twin.machine.disk.write(layout(twin.machine.config).wal_dir / FENCED_NAME, marker)
     with pytest.raises(BootstrapError) if gave_way_to or is_forced else nullcontext():
         open_parts(twin, force_new_cluster=is_forced)
