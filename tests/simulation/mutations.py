@@ -36,7 +36,7 @@ from etcdpy.state.lease import Lessor
 from etcdpy.state.lease.stalls import Stalls
 from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.watch.states import WatcherStates
-from etcdpy.state.mvcc.watch.watcher import Cause, WatcherState
+from etcdpy.state.mvcc.watch.watcher import WatcherState, WatcherTrigger
 from etcdpy.storage.wal import Log as WalLog
 from tests.simulation import database
 from tests.simulation.backend import MemoryBackend
@@ -343,11 +343,11 @@ def forget_slow_watchers() -> Any:
     """A watcher whose buffer was full for an event continues with the next one."""
     move = WatcherStates.move
 
-    def skip_refused(self: Any, watcher: Any, cause: Cause, next_revision: int) -> None:
-        if cause is not Cause.REFUSED:
+    def skip_refused(self: Any, watcher: Any, cause: WatcherTrigger, next_revision: int) -> None:
+        if cause is not WatcherTrigger.REFUSED:
             move(self, watcher, cause, next_revision)
         elif watcher.state is WatcherState.UNSYNCED:
-            move(self, watcher, Cause.CAUGHT_UP, self._source.revision + 1)
+            move(self, watcher, WatcherTrigger.CAUGHT_UP, self._source.revision + 1)
 
     return patch.object(WatcherStates, "move", skip_refused)
 

@@ -8,7 +8,7 @@ from etcdpy.state.mvcc.watch import NO_DELETE, NO_PUT, EmptyWatchRange, WatchHub
 from etcdpy.state.mvcc.watch import history as watch_history
 from etcdpy.state.mvcc.watch import outbox as watch_outbox
 from etcdpy.state.mvcc.watch.backlog import BACKLOG_RESPONSES
-from etcdpy.state.mvcc.watch.watcher import TRANSITIONS, Cause, WatcherState
+from etcdpy.state.mvcc.watch.watcher import TRANSITIONS, WatcherState, WatcherTrigger
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -259,13 +259,13 @@ def test_victim_is_cancelled_if_its_history_is_compacted(
 def test_a_transition_that_is_not_in_the_table_fails_and_changes_nothing(hub: WatchHub, sink: Any) -> None:
     watcher = hub.watch(b"a", watch_id=1, sink=sink)
     with pytest.raises(AssertionError, match=r"SYNCED\) has no transition for RESUMED"):
-        hub._states.move(watcher, Cause.RESUMED, 1)
+        hub._states.move(watcher, WatcherTrigger.RESUMED, 1)
     assert (watcher.state, hub.synced_watchers, hub.slow_watchers) == (WatcherState.SYNCED, 1, 0)
 
 
 def test_the_table_has_every_state_and_cause() -> None:
     assert set(TRANSITIONS) == set(WatcherState)
-    assert {cause for row in TRANSITIONS.values() for cause in row} == set(Cause)
+    assert {cause for row in TRANSITIONS.values() for cause in row} == set(WatcherTrigger)
 
 
 def test_cancel_in_every_state(hub: WatchHub, put: Write, sink: Any, sink_type: Any) -> None:

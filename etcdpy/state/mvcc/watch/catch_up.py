@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.watch.history import HistoryPass
 from etcdpy.state.mvcc.watch.turns import Turns
-from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, Cause, WatcherState
+from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, WatcherState, WatcherTrigger
 from etcdpy.storage.backend import READ_ERRORS
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ class CatchUp:
         """Add a new watcher that starts in the past."""
         watcher.may_merge = True
         start = watcher.start_revision
-        self._states.move(watcher, Cause.START_IN_PAST, start)
+        self._states.move(watcher, WatcherTrigger.START_IN_PAST, start)
         if self.is_resting and start <= self._read_revision:
             is_recent = self._source.revision - start < KEY_PASS_REVISIONS
             if not (watcher.has_one_key and (is_recent or self._favors_key_pass(start))):
@@ -110,7 +110,7 @@ class CatchUp:
         self._turns.resume(sink, victims)
         for watcher in victims:
             watcher.may_merge = watcher.may_merge or had_backlog
-            self._states.move(watcher, Cause.RESUMED, watcher.next_revision)
+            self._states.move(watcher, WatcherTrigger.RESUMED, watcher.next_revision)
 
     def forget(self, sink: WatchSink) -> None:
         """Drop what is reserved for a closed stream."""
@@ -251,7 +251,7 @@ class CatchUp:
         """If a watcher needs only what follows `lost_revision`, let it wait there and return True."""
         is_spared = watcher.state is WatcherState.UNSYNCED and watcher.next_revision > lost_revision
         if is_spared:
-            self._states.move(watcher, Cause.SPARED, watcher.next_revision)
+            self._states.move(watcher, WatcherTrigger.SPARED, watcher.next_revision)
         return is_spared
 
     def _admit(self, watcher: Watcher) -> bool:
@@ -277,19 +277,19 @@ class CatchUp:
         if watcher.state is not WatcherState.UNSYNCED:
             return False  # cancelled by the sink
         if not accepted:
-            self._states.move(watcher, Cause.REFUSED, watcher.next_revision)
+            self._states.move(watcher, WatcherTrigger.REFUSED, watcher.next_revision)
         elif last == self._source.revision:
-            self._states.move(watcher, Cause.CAUGHT_UP, last + 1)
+            self._states.move(watcher, WatcherTrigger.CAUGHT_UP, last + 1)
         else:
             watcher.next_revision = last + 1
         return accepted
 
     def _end_compacted(self, watcher: Watcher) -> None:
         if watcher.state is WatcherState.UNSYNCED:  # unless a sink has just cancelled it
-            self._states.move(watcher, Cause.COMPACTED, watcher.next_revision)
+            self._states.move(watcher, WatcherTrigger.COMPACTED, watcher.next_revision)
             watcher.sink.compacted(watcher, self._source.store.compact_revision)
 
     def _end_unreadable(self, watcher: Watcher, error: Exception) -> None:
         if watcher.state is WatcherState.UNSYNCED:  # unless a sink has just cancelled it
-            self._states.move(watcher, Cause.UNREADABLE, watcher.next_revision)
+            self._states.move(watcher, WatcherTrigger.UNREADABLE, watcher.next_revision)
             watcher.sink.unreadable(watcher, error)

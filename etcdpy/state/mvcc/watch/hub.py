@@ -24,11 +24,11 @@ from etcdpy.state.mvcc.watch.sets import ProgressTimers
 from etcdpy.state.mvcc.watch.states import WatcherStates
 from etcdpy.state.mvcc.watch.watcher import (
     STEP_ROWS_MAX,
-    Cause,
     EmptyWatchRange,
     WatchConnection,
     Watcher,
     WatcherState,
+    WatcherTrigger,
     WatchSource,
 )
 from etcdpy.storage.backend import READ_ERRORS
@@ -184,11 +184,11 @@ class WatchHub:
             fragment=fragment,
         )
         if start_revision in (0, self._source.revision + 1):
-            self._states.move(watcher, Cause.START_NOW, self._source.revision + 1)
+            self._states.move(watcher, WatcherTrigger.START_NOW, self._source.revision + 1)
         elif start_revision <= self._source.revision:
             self.passes.add(watcher)
         else:
-            self._states.move(watcher, Cause.START_IN_FUTURE, start_revision)
+            self._states.move(watcher, WatcherTrigger.START_IN_FUTURE, start_revision)
         if progress_notify:
             self._states.progress_timers.add(watcher)
         return watcher
@@ -196,7 +196,7 @@ class WatchHub:
     def cancel(self, watcher: Watcher) -> None:
         """Remove a watcher. Cancelling a closed watcher is harmless."""
         self.flush()
-        self._states.move(watcher, Cause.CANCELLED, watcher.next_revision)
+        self._states.move(watcher, WatcherTrigger.CANCELLED, watcher.next_revision)
 
     # New events.
 
@@ -281,7 +281,7 @@ class WatchHub:
             self._states.defer(watchers, revision)
             return
         for watcher in watchers:
-            self._states.move(watcher, Cause.START_NOW, revision + 1)
+            self._states.move(watcher, WatcherTrigger.START_NOW, revision + 1)
 
     def flush(self) -> None:
         """Deliver all collected events. Any work beyond one step is left to `catch_up`."""
@@ -318,7 +318,7 @@ class WatchHub:
         self.flush()
         for watcher in self._watchers.all():
             if watcher.state is not WatcherState.CLOSED:  # a sink may cancel its other watchers
-                self._states.move(watcher, Cause.CANCELLED, watcher.next_revision)
+                self._states.move(watcher, WatcherTrigger.CANCELLED, watcher.next_revision)
                 watcher.sink.unreadable(watcher, error)
 
     def restore(self, store: WatchableStore) -> None:
@@ -336,11 +336,11 @@ class WatchHub:
         first_missed = self._source.revision + 1
         self._source.switch_to(store)
         for watcher in watchers.synced.watchers():
-            self._states.move(watcher, Cause.SNAPSHOT, first_missed)
+            self._states.move(watcher, WatcherTrigger.SNAPSHOT, first_missed)
         watchers.synced = WatcherIndex()
         for revision in [revision for revision in watchers.waiting if revision <= store.revision]:
             for watcher in list(watchers.waiting[revision]):
-                self._states.move(watcher, Cause.SNAPSHOT, revision)
+                self._states.move(watcher, WatcherTrigger.SNAPSHOT, revision)
 
     # Progress responses.
 

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.watch.backlog import BACKLOG_REVISIONS, CROWD_WATCHERS, HEAVY_RESPONSES, is_backlog
 from etcdpy.state.mvcc.watch.events import EncodedEvents
-from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, Cause, WatcherState
+from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, WatcherState, WatcherTrigger
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -372,7 +372,7 @@ class Outbox:
             elif watcher.state is not WatcherState.CLOSED:
                 # The watcher goes back to this batch, which a hold from a later deferral does not cover.
                 self._watchers.release_hold(watcher)
-                self._states.move(watcher, Cause.REFUSED, batch.first_revision)
+                self._states.move(watcher, WatcherTrigger.REFUSED, batch.first_revision)
         self.delivered_events += len(events) * accepted
         self.delivered_responses += accepted
         return len(watchers) * events.rows

@@ -9,7 +9,7 @@ watchers get a *hold*, which delays compactions until they have caught up.
 from typing import TYPE_CHECKING
 
 from etcdpy.state.mvcc.watch.sets import ProgressTimers, WatcherSets
-from etcdpy.state.mvcc.watch.watcher import TRANSITIONS, Cause, WatcherState
+from etcdpy.state.mvcc.watch.watcher import TRANSITIONS, WatcherState, WatcherTrigger
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -36,7 +36,7 @@ class WatcherStates:
         # The sinks that refuse responses because the server lacks memory, not because their clients are slow.
         self._held_back: set[WatchSink] = set()
 
-    def move(self, watcher: Watcher, cause: Cause, next_revision: int) -> None:
+    def move(self, watcher: Watcher, cause: WatcherTrigger, next_revision: int) -> None:
         """Move a watcher to the state that `TRANSITIONS` specifies for `cause`, and set its next revision."""
         state = TRANSITIONS[watcher.state].get(cause)
         assert state is not None, f"{watcher} has no transition for {cause.name}"
@@ -60,7 +60,7 @@ class WatcherStates:
             hold = self._source.store.hold(revision - 1)
             for watcher in watchers:
                 self.sets.share_hold(watcher, hold)
-                self.move(watcher, Cause.DEFERRED, revision)
+                self.move(watcher, WatcherTrigger.DEFERRED, revision)
 
     def hold_back(self, sink: WatchSink) -> None:
         """From now on, give a hold to each watcher whose response `sink` refuses."""

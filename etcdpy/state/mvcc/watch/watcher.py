@@ -31,7 +31,7 @@ class WatcherState(IntEnum):
     CLOSED = auto()
 
 
-class Cause(IntEnum):
+class WatcherTrigger(IntEnum):
     """The reason for a change in a watcher's state."""
 
     START_IN_PAST = auto()  # its start revision is already published
@@ -50,38 +50,38 @@ class Cause(IntEnum):
 
 # Every permitted transition: state -> cause -> next state. `WatcherStates.move` enforces it. A lagging
 # watcher is synced again only after it has read every missed revision, so no event is lost or repeated.
-TRANSITIONS: Final[dict[WatcherState, dict[Cause, WatcherState]]] = {
+TRANSITIONS: Final[dict[WatcherState, dict[WatcherTrigger, WatcherState]]] = {
     WatcherState.NEW: {
-        Cause.START_IN_PAST: WatcherState.UNSYNCED,
-        Cause.START_NOW: WatcherState.SYNCED,
-        Cause.START_IN_FUTURE: WatcherState.WAITING,
+        WatcherTrigger.START_IN_PAST: WatcherState.UNSYNCED,
+        WatcherTrigger.START_NOW: WatcherState.SYNCED,
+        WatcherTrigger.START_IN_FUTURE: WatcherState.WAITING,
     },
     WatcherState.WAITING: {
-        Cause.START_NOW: WatcherState.SYNCED,
-        Cause.DEFERRED: WatcherState.UNSYNCED,
-        Cause.SNAPSHOT: WatcherState.UNSYNCED,
-        Cause.CANCELLED: WatcherState.CLOSED,
+        WatcherTrigger.START_NOW: WatcherState.SYNCED,
+        WatcherTrigger.DEFERRED: WatcherState.UNSYNCED,
+        WatcherTrigger.SNAPSHOT: WatcherState.UNSYNCED,
+        WatcherTrigger.CANCELLED: WatcherState.CLOSED,
     },
     WatcherState.SYNCED: {
-        Cause.DEFERRED: WatcherState.UNSYNCED,
-        Cause.SNAPSHOT: WatcherState.UNSYNCED,
-        Cause.REFUSED: WatcherState.VICTIM,
-        Cause.CANCELLED: WatcherState.CLOSED,
+        WatcherTrigger.DEFERRED: WatcherState.UNSYNCED,
+        WatcherTrigger.SNAPSHOT: WatcherState.UNSYNCED,
+        WatcherTrigger.REFUSED: WatcherState.VICTIM,
+        WatcherTrigger.CANCELLED: WatcherState.CLOSED,
     },
     WatcherState.UNSYNCED: {
-        Cause.SPARED: WatcherState.UNSYNCED,
-        Cause.CAUGHT_UP: WatcherState.SYNCED,
-        Cause.REFUSED: WatcherState.VICTIM,
-        Cause.COMPACTED: WatcherState.CLOSED,
-        Cause.UNREADABLE: WatcherState.CLOSED,
-        Cause.CANCELLED: WatcherState.CLOSED,
+        WatcherTrigger.SPARED: WatcherState.UNSYNCED,
+        WatcherTrigger.CAUGHT_UP: WatcherState.SYNCED,
+        WatcherTrigger.REFUSED: WatcherState.VICTIM,
+        WatcherTrigger.COMPACTED: WatcherState.CLOSED,
+        WatcherTrigger.UNREADABLE: WatcherState.CLOSED,
+        WatcherTrigger.CANCELLED: WatcherState.CLOSED,
     },
     WatcherState.VICTIM: {
-        Cause.RESUMED: WatcherState.UNSYNCED,
-        Cause.CANCELLED: WatcherState.CLOSED,
+        WatcherTrigger.RESUMED: WatcherState.UNSYNCED,
+        WatcherTrigger.CANCELLED: WatcherState.CLOSED,
     },
     WatcherState.CLOSED: {
-        Cause.CANCELLED: WatcherState.CLOSED,
+        WatcherTrigger.CANCELLED: WatcherState.CLOSED,
     },
 }
 
