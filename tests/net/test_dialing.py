@@ -14,7 +14,7 @@ from etcdpy.commands.proxy import tcp_forwarding
 from etcdpy.foundation.systems import sockets
 from etcdpy.net.dialing import dial
 from etcdpy.net.http1.client import HttpClient
-from etcdpy.operations.doctor.causes import Cause, ConnectionFailed
+from etcdpy.operations.doctor.causes import ConnectionFailed, FailureCause
 from etcdpy.operations.doctor.sockets import Dialer
 from etcdpy.operations.join import cluster_api
 from etcdpy.state.cluster.urls import Url
@@ -102,10 +102,13 @@ async def test_the_second_address_is_tried_while_the_first_is_silent(resolve_to,
 @needs_silence
 def test_doctor_reports_a_refusal_beside_a_silent_address(resolve_to, silence):
     port = silence(0)
-    for addresses, cause in (((SILENT, CLOSED), Cause.CLOSED_PORT), ((SILENT,), Cause.NO_ROUTE)):
+    for addresses, cause in (
+        ((SILENT, CLOSED), FailureCause.CLOSED_PORT),
+        ((SILENT,), FailureCause.NO_ROUTE),
+    ):
         resolve_to(*addresses)
         with pytest.raises(ConnectionFailed) as failed:
-            asyncio.run(doctor(port, timeout_s=2 if cause is Cause.CLOSED_PORT else 0.1))
+            asyncio.run(doctor(port, timeout_s=2 if cause is FailureCause.CLOSED_PORT else 0.1))
         assert failed.value.failure.cause is cause
 
 
@@ -183,4 +186,4 @@ def test_dials_wait_for_the_slow_refusal_of_windows(resolve_to, monkeypatch):
     with socket.create_server((OPEN, 0)) as reserved:
         of_peer, of_join, of_doctor = asyncio.run(scenario(reserved.getsockname()[1]))
     assert (type(of_peer), type(of_join)) == (ConnectionRefusedError, ConnectionRefusedError)
-    assert of_doctor.failure.cause is Cause.CLOSED_PORT
+    assert of_doctor.failure.cause is FailureCause.CLOSED_PORT

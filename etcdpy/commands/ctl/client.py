@@ -59,7 +59,7 @@ lazy from etcdpy.client.transport.srv import find_urls
 lazy from etcdpy.client.transport.sync_transport import SyncTransport
 lazy from etcdpy.commands.ctl.ineffective import find_ineffective
 lazy from etcdpy.net.web_proxy import BadProxy
-lazy from etcdpy.operations.doctor.causes import Cause, Failure
+lazy from etcdpy.operations.doctor.causes import Failure, FailureCause
 
 SECRET_FLAGS: Final = ("password", "auth-jwt-token")
 # Default message size limits of etcd's Go client, used if the corresponding flag is 0.
@@ -324,7 +324,7 @@ def load_tls(options: TlsOptions) -> Tls | None:
     try:
         return options.load()
     except (OSError, ValueError) as error:
-        step = f"\n{Failure(Cause.BAD_TLS_FILE).remedy}" if sys.stderr.isatty() else ""
+        step = f"\n{Failure(FailureCause.BAD_TLS_FILE).remedy}" if sys.stderr.isatty() else ""
         raise CommandError(f"{error}{step}", EXIT_BAD_ARGUMENTS) from error
 
 

@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import Final
 
 
-class Cause(StrEnum):
+class FailureCause(StrEnum):
     """Why a client cannot use an endpoint. The value is the name in reports and logs."""
 
     UNKNOWN_NAME = "unknown-name"
@@ -31,86 +31,86 @@ class Cause(StrEnum):
 
 
 _EXPLANATIONS: Final = {
-    Cause.UNKNOWN_NAME: (
+    FailureCause.UNKNOWN_NAME: (
         "the host name cannot be resolved",
         "The name of a container or pod exists only while it runs, and only in its own network. Otherwise "
         "correct the name, or add it to DNS.",
     ),
-    Cause.CLOSED_PORT: (
+    FailureCause.CLOSED_PORT: (
         "nothing listens at this address",
         "If the member is stopped, start it. If it runs, read its log: with --join, it opens this port only "
         "when it has found its cluster, and it closes the port while it is fenced. Otherwise "
         "compare address and port with its --listen-client-urls.",
     ),
-    Cause.NO_ROUTE: (
+    FailureCause.NO_ROUTE: (
         "the address cannot be reached",
         "Check that the machine runs, and that routes and firewalls let this port through.",
     ),
-    Cause.NO_RESPONSE: (
+    FailureCause.NO_RESPONSE: (
         "the server accepts connections but does not respond",
         "Read its log. It is frozen or overloaded, or it has just started and waits for a quorum.",
     ),
-    Cause.PEER_PORT: (
+    FailureCause.PEER_PORT: (
         "this is the port for other members",
         "Use the port in the member's --advertise-client-urls, usually 2379.",
     ),
-    Cause.NOT_ETCD: (
+    FailureCause.NOT_ETCD: (
         "the server does not speak etcd's gRPC protocol",
         "Use the port in the member's --listen-client-urls. Any proxy in between must support HTTP/2. "
         "Docker closes the connection while the member in the container waits to join or for a quorum.",
     ),
-    Cause.SERVER_NEEDS_TLS: (
+    FailureCause.SERVER_NEEDS_TLS: (
         "the server requires TLS, but the client sends plain text",
         "Begin the endpoint with https://, and name the server's CA with --cacert.",
     ),
-    Cause.SERVER_HAS_NO_TLS: (
+    FailureCause.SERVER_HAS_NO_TLS: (
         "the client uses TLS, but the server speaks plain text",
         "Begin the endpoint with http://, or give the member an https URL, --cert-file and --key-file.",
     ),
-    Cause.UNKNOWN_CA: (
+    FailureCause.UNKNOWN_CA: (
         "the server's certificate is not signed by a trusted CA",
         "Name that CA with --cacert. If it is an intermediate one, the server's --cert-file needs it too.",
     ),
-    Cause.WRONG_HOST_NAME: (
+    FailureCause.WRONG_HOST_NAME: (
         "the server's certificate is for another host name",
         "Use one of its names in the endpoint, or issue a certificate that has this name or address.",
     ),
-    Cause.SERVER_CERTIFICATE_DATES: (
+    FailureCause.SERVER_CERTIFICATE_DATES: (
         "the server's certificate or its CA is not valid at this time",
         "Renew the certificate. If its dates are right, correct the clock of this machine.",
     ),
-    Cause.TLS_FAILED: (
+    FailureCause.TLS_FAILED: (
         "the TLS handshake fails",
         "Check the usages and the key type of the server's certificate, its --tls-min-version and its "
         "--cipher-suites.",
     ),
-    Cause.CLIENT_CERTIFICATE_MISSING: (
+    FailureCause.CLIENT_CERTIFICATE_MISSING: (
         "the server requires a client certificate",
         "Pass --cert and --key, signed by a CA in the member's --trusted-ca-file.",
     ),
-    Cause.CLIENT_CERTIFICATE_DATES: (
+    FailureCause.CLIENT_CERTIFICATE_DATES: (
         "the client certificate is not valid at this time",
         "Renew the certificate in --cert. If its dates are right, correct the clocks.",
     ),
-    Cause.CLIENT_CERTIFICATE_REFUSED: (
+    FailureCause.CLIENT_CERTIFICATE_REFUSED: (
         "the server refuses the client certificate",
         "Use one for client authentication that is signed by a CA in the member's --trusted-ca-file and is "
         "not revoked. The member's log has the reason.",
     ),
-    Cause.BAD_TLS_FILE: (
+    FailureCause.BAD_TLS_FILE: (
         "the client's TLS files cannot be used",
         "Pass PEM files to --cacert, --cert and --key. The key has to be that of the certificate.",
     ),
-    Cause.LOGIN_REQUIRED: ("the cluster requires a login", "Pass --user, or set ETCDCTL_USER."),
-    Cause.LOGIN_REFUSED: (
+    FailureCause.LOGIN_REQUIRED: ("the cluster requires a login", "Pass --user, or set ETCDCTL_USER."),
+    FailureCause.LOGIN_REFUSED: (
         "the cluster refuses the login",
         "Check the name and the password of the user, or get a new token.",
     ),
-    Cause.WRONG_URL: (
+    FailureCause.WRONG_URL: (
         "the advertised URL does not lead to this member",
         "Set the member's --advertise-client-urls to an address at which other machines reach it.",
     ),
-    Cause.CALL_FAILED: ("the call fails", "Read the member's log."),
+    FailureCause.CALL_FAILED: ("the call fails", "Read the member's log."),
 }
 
 
@@ -118,7 +118,7 @@ _EXPLANATIONS: Final = {
 class Failure:
     """The cause of a failure, with details such as an error message or a certificate's names or dates."""
 
-    cause: Cause
+    cause: FailureCause
     detail: str = ""
 
     @property
@@ -135,7 +135,7 @@ class Failure:
 class ConnectionFailed(OSError):
     """A connection attempt failed for a known cause."""
 
-    def __init__(self, cause: Cause, detail: str = "") -> None:
+    def __init__(self, cause: FailureCause, detail: str = "") -> None:
         self.failure = Failure(cause, detail)
         super().__init__(self.failure.text)
 

@@ -11,7 +11,7 @@ from etcdpy.net.tls.files import read_authorities, read_certificates, read_key_p
 from etcdpy.net.tls.issuers import with_issuers
 from etcdpy.net.tls.settings import BadTls, Setup
 from etcdpy.net.tls.verifier import Verifier
-from etcdpy.operations.doctor.causes import Cause, ConnectionFailed
+from etcdpy.operations.doctor.causes import ConnectionFailed, FailureCause
 from etcdpy.operations.doctor.observations import Certificate
 lazy from etcdpy.client.settings import Tls
 lazy from etcdpy.net.tls.settings import Source
@@ -36,15 +36,15 @@ def verify(connection: ssl.SSLSocket, tls: Tls, host: str) -> None:
         verified = verifier.verify(openssl.received_chain(connection))
     except BadCertificate as error:
         if dates := bad_dates(chain):
-            raise ConnectionFailed(Cause.SERVER_CERTIFICATE_DATES, dates) from error
+            raise ConnectionFailed(FailureCause.SERVER_CERTIFICATE_DATES, dates) from error
         if chain and ("unknown authority" in str(error) or "signature" in str(error)):
             issuer = f'it is issued by "{der.name_text(chain[0].issuer)}"'
-            raise ConnectionFailed(Cause.UNKNOWN_CA, issuer) from error
-        raise ConnectionFailed(Cause.TLS_FAILED, str(error)) from error
+            raise ConnectionFailed(FailureCause.UNKNOWN_CA, issuer) from error
+        raise ConnectionFailed(FailureCause.TLS_FAILED, str(error)) from error
     try:
         verifier.check_identity(verified, host)
     except BadCertificate as error:
-        raise ConnectionFailed(Cause.WRONG_HOST_NAME, str(error)) from error
+        raise ConnectionFailed(FailureCause.WRONG_HOST_NAME, str(error)) from error
 
 
 def server_certificates(connection: ssl.SSLSocket, tls: Tls) -> tuple[Certificate, ...]:

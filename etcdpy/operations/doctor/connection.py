@@ -10,7 +10,7 @@ lazy import socket
 from etcdpy.net.tls.der import name_text
 from etcdpy.net.tls.issuers import with_issuers
 from etcdpy.net.tls.settings import BadTls
-from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, Failure, error_reason
+from etcdpy.operations.doctor.causes import ConnectionFailed, Failure, FailureCause, error_reason
 from etcdpy.operations.doctor.certificates import bad_dates, read_if_possible
 lazy from etcdpy.operations.doctor.sockets import Dialer
 
@@ -23,27 +23,27 @@ def diagnose(dialer: Dialer) -> Failure | None:
     """Return why the endpoint cannot be used, or None if its server speaks HTTP/2 with this client."""
     try:
         failure = _try_tls(dialer) if dialer.is_secure else _try_plain_text(dialer)
-        is_other_server = failure is None or failure.cause is Cause.NOT_ETCD
-        return Failure(Cause.PEER_PORT) if is_other_server and _is_peer_port(dialer) else failure
+        is_other_server = failure is None or failure.cause is FailureCause.NOT_ETCD
+        return Failure(FailureCause.PEER_PORT) if is_other_server and _is_peer_port(dialer) else failure
     except ConnectionFailed as error:
         return error.failure
     except BadTls as error:
-        return Failure(Cause.BAD_TLS_FILE, str(error))
+        return Failure(FailureCause.BAD_TLS_FILE, str(error))
 
 
 def _try_plain_text(dialer: Dialer) -> Failure | None:
     with dialer.connect() as connection:
         response = _greet(connection)
     if response is None:
-        return Failure(Cause.NO_RESPONSE)
+        return Failure(FailureCause.NO_RESPONSE)
     if _is_http2(response):
         return None
     try:
         dialer.connect_tls(verifies=False, shows_certificate=False, protocol="h2").close()
     except OSError as error:
         if "alert" not in error_reason(error):  # only a server with TLS sends alerts
-            return Failure(Cause.NOT_ETCD, "" if response else "it closes the connection")
-    return Failure(Cause.SERVER_NEEDS_TLS)
+            return Failure(FailureCause.NOT_ETCD, "" if response else "it closes the connection")
+    return Failure(FailureCause.SERVER_NEEDS_TLS)
 
 
 def _try_tls(dialer: Dialer) -> Failure | None:
@@ -56,10 +56,10 @@ def _try_tls(dialer: Dialer) -> Failure | None:
     with connection:
         response = _greet(connection)
     if response is None:
-        return Failure(Cause.NO_RESPONSE)
+        return Failure(FailureCause.NO_RESPONSE)
     if not response:  # with TLS 1.3, the server rejects a client only after the handshake
         return _client_failure(dialer)
-    return None if _is_http2(response) else Failure(Cause.NOT_ETCD)
+    return None if _is_http2(response) else Failure(FailureCause.NOT_ETCD)
 
 
 def _greet(connection: socket.socket) -> bytes | None:
@@ -82,21 +82,21 @@ def _handshake_failure(error: OSError, dialer: Dialer) -> Failure:
     if "certificate" in reason or "unknown ca" in reason:
         return _client_failure(dialer)
     if "wrong version number" in reason or "record layer" in reason:
-        return Failure(Cause.SERVER_HAS_NO_TLS)
+        return Failure(FailureCause.SERVER_HAS_NO_TLS)
     response = None
     if "alert" not in reason:  # a server without TLS may also close the connection, or wait for more data
         with dialer.connect() as connection:
             connection.settimeout(dialer.timeout_s / 2)
             response = _greet(connection)
         if _is_http2(response or b""):
-            return Failure(Cause.SERVER_HAS_NO_TLS)
+            return Failure(FailureCause.SERVER_HAS_NO_TLS)
     if isinstance(error, TimeoutError):
-        return Failure(Cause.NO_RESPONSE)
+        return Failure(FailureCause.NO_RESPONSE)
     if _has_asked_for_certificate(dialer):
         return _client_failure(dialer)
     if response == b"" and _closes_unasked(dialer):
-        return Failure(Cause.NOT_ETCD, "it closes the connection")
-    return Failure(Cause.TLS_FAILED, reason)
+        return Failure(FailureCause.NOT_ETCD, "it closes the connection")
+    return Failure(FailureCause.TLS_FAILED, reason)
 
 
 def _closes_unasked(dialer: Dialer) -> bool:
@@ -131,10 +131,12 @@ def _client_failure(dialer: Dialer) -> Failure:
     """Return why a server closed the connection after receiving the client's part of the handshake."""
     own = read_if_possible(dialer.tls.cert)
     if not own:
-        return Failure(Cause.CLIENT_CERTIFICATE_MISSING)
+        return Failure(FailureCause.CLIENT_CERTIFICATE_MISSING)
     if dates := bad_dates(with_issuers(own[0], own[1:])):
-        return Failure(Cause.CLIENT_CERTIFICATE_DATES, dates)
-    return Failure(Cause.CLIENT_CERTIFICATE_REFUSED, f'{own[0]}, issued by "{name_text(own[0].issuer)}"')
+        return Failure(FailureCause.CLIENT_CERTIFICATE_DATES, dates)
+    return Failure(
+        FailureCause.CLIENT_CERTIFICATE_REFUSED, f'{own[0]}, issued by "{name_text(own[0].issuer)}"'
+    )
 
 
 def _is_peer_port(dialer: Dialer) -> bool:

@@ -31,7 +31,7 @@ from etcdpy.foundation import threads
 from etcdpy.foundation.deployment import own_deployment_label
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.operations.doctor.accounts import read_accounts
-from etcdpy.operations.doctor.causes import Cause, Failure
+from etcdpy.operations.doctor.causes import Failure, FailureCause
 from etcdpy.operations.doctor.certificates import certificates_in
 from etcdpy.operations.doctor.hidden_dials import add_hidden_dials
 from etcdpy.operations.doctor.observations import Contact, Observations, SeenMember
@@ -156,23 +156,25 @@ class _Examination:
         try:
             self._token = _fetch_token(settings)
         except AuthFailed:
-            return Failure(Cause.LOGIN_REFUSED, "wrong name or password")
+            return Failure(FailureCause.LOGIN_REFUSED, "wrong name or password")
         except (DeadlineExceeded, Unavailable) as error:
             for visit in connected:
                 visit.contact = replace(visit.contact, refusal=f"the login failed: {error_text(error)}")
             return None
         except EtcdError as error:
-            return Failure(Cause.LOGIN_REFUSED, error.text)
+            return Failure(FailureCause.LOGIN_REFUSED, error.text)
         if not (self._token.isascii() and self._token.isprintable()):
-            return Failure(Cause.LOGIN_REFUSED, "the token has a line break or another invalid character")
+            return Failure(
+                FailureCause.LOGIN_REFUSED, "the token has a line break or another invalid character"
+            )
         for visit in connected:
             visit.token = self._token
         threads.map_at_once(Visit.ask_status, connected)
         threads.map_at_once(self._log_in_alone, connected)
         refusals = {visit.contact.refusal for visit in connected}
         if refusals <= {TEXT_INVALID_TOKEN, TEXT_OLD_AUTH_REVISION}:
-            return Failure(Cause.LOGIN_REFUSED, "the token is not valid")
-        return Failure(Cause.LOGIN_REQUIRED) if refusals == {TEXT_USER_EMPTY} else None
+            return Failure(FailureCause.LOGIN_REFUSED, "the token is not valid")
+        return Failure(FailureCause.LOGIN_REQUIRED) if refusals == {TEXT_USER_EMPTY} else None
 
     def _log_in_alone(self, visit: Visit) -> None:
         """Log in separately at an endpoint that has refused the shared token.
@@ -291,7 +293,7 @@ def _fetch_token(settings: Settings) -> str:
 
 
 def _wrong_url(url: str, detail: str, other_cluster_id: int = 0) -> Visit:
-    failure = Failure(Cause.WRONG_URL, detail)
+    failure = Failure(FailureCause.WRONG_URL, detail)
     return Visit(None, Contact(url=url, failure=failure, other_cluster_id=other_cluster_id))
 
 

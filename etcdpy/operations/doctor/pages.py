@@ -2,12 +2,12 @@
 
 from typing import Final
 
-from etcdpy.operations.doctor.causes import Cause
+from etcdpy.operations.doctor.causes import FailureCause
 
 MANUAL: Final = "The pages in docs/ are not installed. They are in etcdpy's repository and source archive."
 PAGES: Final = {
-    **dict.fromkeys(map(str, Cause), "doctor.md#if-there-is-no-connection"),
-    Cause.LOGIN_REFUSED.value: "root-password.md",
+    **dict.fromkeys(map(str, FailureCause), "doctor.md#if-there-is-no-connection"),
+    FailureCause.LOGIN_REFUSED.value: "root-password.md",
     "no-quorum": "disaster-recovery.md",
     "no-leader": "alerts.md#etcdnoleader",
     "no-writes": "doctor.md#writes-that-do-not-commit",

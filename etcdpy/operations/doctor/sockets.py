@@ -20,7 +20,7 @@ from etcdpy.client.settings import Endpoint, Tls, proxy_for
 from etcdpy.foundation import threads
 from etcdpy.foundation.systems.sockets import dialed_host
 from etcdpy.net.dialing import dial_blocking
-from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, error_reason
+from etcdpy.operations.doctor.causes import ConnectionFailed, FailureCause, error_reason
 from etcdpy.operations.doctor.certificates import server_certificates, unverified_context, verify
 from etcdpy.operations.doctor.observations import ClockOffset, TlsPort
 from etcdpy.operations.doctor.urls import full_url
@@ -84,18 +84,18 @@ class Dialer:
             try:
                 return self._proxy.connect(self.endpoint.host, self.endpoint.port, self.timeout_s)
             except OSError as error:
-                raise ConnectionFailed(Cause.NO_ROUTE, str(error)) from error
+                raise ConnectionFailed(FailureCause.NO_ROUTE, str(error)) from error
         endpoint = self.endpoint
         found = [] if endpoint.is_unix else self._look_up()
         if endpoint.is_unix and not hasattr(socket, "AF_UNIX"):
-            raise ConnectionFailed(Cause.NO_ROUTE, "this system has no Unix sockets")
+            raise ConnectionFailed(FailureCause.NO_ROUTE, "this system has no Unix sockets")
         try:
             if endpoint.is_unix:
                 return self._connect_unix()
             return dial_blocking(endpoint.host, endpoint.port, self.timeout_s, found)
         except OSError as error:
             is_closed = isinstance(error, ConnectionRefusedError | FileNotFoundError)
-            cause = Cause.CLOSED_PORT if is_closed else Cause.NO_ROUTE
+            cause = FailureCause.CLOSED_PORT if is_closed else FailureCause.NO_ROUTE
             raise ConnectionFailed(cause, error_reason(error)) from error
 
     def _connect_unix(self) -> socket.socket:
@@ -115,10 +115,10 @@ class Dialer:
             return lookup.result(self.timeout_s)
         except OSError as error:
             raise ConnectionFailed(
-                Cause.UNKNOWN_NAME, error_reason(error) or "DNS does not respond"
+                FailureCause.UNKNOWN_NAME, error_reason(error) or "DNS does not respond"
             ) from error
         except ValueError as error:
-            raise ConnectionFailed(Cause.UNKNOWN_NAME, "it is not a valid name") from error
+            raise ConnectionFailed(FailureCause.UNKNOWN_NAME, "it is not a valid name") from error
 
     def connect_tls(self, *, verifies: bool, shows_certificate: bool, protocol: str) -> ssl.SSLSocket:
         """Connect and complete the TLS handshake. Raises OSError, including ConnectionFailed and BadTls."""

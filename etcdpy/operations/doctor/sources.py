@@ -21,7 +21,7 @@ from etcdpy.client.settings import Endpoint
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport.caller import Caller
 from etcdpy.client.transport.sync_transport import SyncTransport
-from etcdpy.operations.doctor.causes import Cause, Failure
+from etcdpy.operations.doctor.causes import Failure, FailureCause
 from etcdpy.operations.doctor.connection import diagnose
 from etcdpy.operations.doctor.metrics import parse_command_line, parse_metrics
 from etcdpy.operations.doctor.observations import ClockOffset, Contact
@@ -228,8 +228,8 @@ class RemoteSource:
 def _call_failure(error: EtcdError) -> Failure:
     """Return the failure to report for a server that speaks HTTP/2 but returns no status."""
     if error.code is grpc.StatusCode.DEADLINE_EXCEEDED:
-        return Failure(Cause.NO_RESPONSE)
+        return Failure(FailureCause.NO_RESPONSE)
     if error.code is grpc.StatusCode.UNIMPLEMENTED:
-        return Failure(Cause.NOT_ETCD)
+        return Failure(FailureCause.NOT_ETCD)
     # grpcio's message for a failed connection is long, and ends with the actual reason.
-    return Failure(Cause.CALL_FAILED, str(error).rpartition("last error: ")[2])
+    return Failure(FailureCause.CALL_FAILED, str(error).rpartition("last error: ")[2])

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from etcdpy.operations.doctor.causes import Cause
+from etcdpy.operations.doctor.causes import FailureCause
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.report import Severity
 from etcdpy.server.report.container import has_container_network
@@ -40,7 +40,11 @@ def test_the_compose_cluster_is_healthy_and_its_open_ports_are_notes(reached_at)
 
 @pytest.mark.parametrize(
     ("cause", "is_inside", "is_open"),
-    [(Cause.UNKNOWN_NAME, False, False), (Cause.CLOSED_PORT, True, False), (Cause.CLOSED_PORT, False, True)],
+    [
+        (FailureCause.UNKNOWN_NAME, False, False),
+        (FailureCause.CLOSED_PORT, True, False),
+        (FailureCause.CLOSED_PORT, False, True),
+    ],
 )
 def test_members_that_are_not_reached_are_judged_by_their_peers(cause, is_inside, is_open):
     hidden = [

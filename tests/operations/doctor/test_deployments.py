@@ -16,7 +16,7 @@ from etcdpy.config.settings import Config
 from etcdpy.foundation.advice import fit_to_place
 from etcdpy.foundation.deployment import find_deployment
 from etcdpy.operations.backup.archiver.report import Reporter
-from etcdpy.operations.doctor.causes import Cause
+from etcdpy.operations.doctor.causes import FailureCause
 from etcdpy.operations.doctor.observations import Backup, Hash, Integrity
 from etcdpy.server.background.compaction import STUCK_TEXT
 from etcdpy.server.core.history_id import REMEDY
@@ -40,13 +40,13 @@ DAMAGED = Integrity(is_damaged=True, obstacle=obstacles.UNSUPPORTED.text)
 TROUBLES = {
     "no-quorum": [
         member(1, metrics={"connected_peers": frozenset()}, **ALONE),
-        silent(2, Cause.CLOSED_PORT),
-        silent(3, Cause.CLOSED_PORT),
+        silent(2, FailureCause.CLOSED_PORT),
+        silent(3, FailureCause.CLOSED_PORT),
     ],
     "dead-member": [
         member(1, metrics={"connected_peers": frozenset({2})}),
         member(2, metrics={"connected_peers": frozenset({1})}),
-        silent(3, Cause.CLOSED_PORT),
+        silent(3, FailureCause.CLOSED_PORT),
     ],
     "different-data": [member(number, hash=Hash(5000, 0, number // 3)) for number in (1, 2, 3)],
     "alarm-corrupt": [member(1, status={"errors": ["memberID:1 alarm:CORRUPT"]}), member(2), member(3)],

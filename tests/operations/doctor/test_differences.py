@@ -13,7 +13,7 @@ from etcdpy.client.errors import EtcdError
 from etcdpy.commands.ctl.doctor_text import report_text
 from etcdpy.operations.doctor import rules
 from etcdpy.operations.doctor.accounts import CHANGED, read_accounts
-from etcdpy.operations.doctor.causes import Cause
+from etcdpy.operations.doctor.causes import FailureCause
 from etcdpy.operations.doctor.observations import Contact, Write
 from etcdpy.operations.doctor.report import report_json
 from etcdpy.operations.doctor.visits import NO_RESPONSE, Visit, hash_if_cheap
@@ -60,7 +60,7 @@ def test_a_member_that_does_not_list_itself_is_reported_and_a_proxy_is_not():
 @pytest.mark.parametrize(
     ("third", "usual"),
     [
-        (silent(3, Cause.CLOSED_PORT), "unreachable-member"),
+        (silent(3, FailureCause.CLOSED_PORT), "unreachable-member"),
         (member(3, {"raftAppliedIndex": 5}, contact={"read_s": math.inf}), "lagging-member"),
     ],
 )
@@ -75,7 +75,7 @@ def test_a_member_that_should_break_a_tie_gets_no_snapshot(third, usual):
 def test_remedies_stand_without_the_manual_and_the_report_says_where_it_is():
     for path in Path(rules.__file__).parent.glob("*.py"):
         assert not re.search(r'(?m)^ +f?"[^"].*\bmanual\b', path.read_text()), path
-    found = report(member(1), member(2), silent(3, Cause.CLOSED_PORT))
+    found = report(member(1), member(2), silent(3, FailureCause.CLOSED_PORT))
     assert "source archive" in report_text(found, has_borders=False)
     assert "source archive" in report_json(found)["manual"]
 

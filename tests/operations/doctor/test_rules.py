@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.commands.ctl.doctor_text import report_text
 from etcdpy.foundation.systems.shells import PosixShell
-from etcdpy.operations.doctor.causes import Cause, Failure
+from etcdpy.operations.doctor.causes import Failure, FailureCause
 from etcdpy.operations.doctor.metrics import SHARED_FLAGS, parse_command_line, parse_metrics
 from etcdpy.operations.doctor.observations import (
     Backup,
@@ -91,7 +91,7 @@ def test_an_outvoted_member_loses_only_its_database_and_the_page_is_named_once()
         ("split-cluster", lambda: member(3, {"raftTerm": 9})),
         (
             "different-clusters",
-            lambda: replace(silent(3, Cause.CLOSED_PORT), peer_answer=PeerAnswer(cluster_id=8)),
+            lambda: replace(silent(3, FailureCause.CLOSED_PORT), peer_answer=PeerAnswer(cluster_id=8)),
         ),
         ("different-histories", lambda: member(3, {"leader": 0}, {"history_id": 2}, contact=NO_READ)),
     ],
@@ -102,7 +102,7 @@ def test_the_writes_of_the_other_side_are_copied_before_its_data_is_moved(expect
     assert remedy.index("Copy the other side's writes") < remedy.index("--set-aside")
 
 
-@pytest.mark.parametrize("cause", [Cause.CLOSED_PORT, Cause.NO_RESPONSE])
+@pytest.mark.parametrize("cause", [FailureCause.CLOSED_PORT, FailureCause.NO_RESPONSE])
 def test_endpoints_that_may_be_mistyped_get_no_advice_to_recover(cause):
     seen = Observations(now=NOW, endpoints=(silent(1, cause).contact, silent(2, cause).contact))
     findings = judge(seen).findings
@@ -112,7 +112,7 @@ def test_endpoints_that_may_be_mistyped_get_no_advice_to_recover(cause):
 
 def test_a_member_of_another_history_gets_that_remedy_instead_of_a_restart():
     refusing = [member(number, metrics={"foreign_peers": frozenset({3})}) for number in (1, 2)]
-    (finding,) = report(*refusing, silent(3, Cause.NO_RESPONSE)).findings
+    (finding,) = report(*refusing, silent(3, FailureCause.NO_RESPONSE)).findings
     assert (finding.code, finding.level, finding.member_ids) == (
         "different-histories",
         Severity.WARNING,
@@ -130,7 +130,9 @@ def test_two_histories_that_both_serve_are_a_failure():
 
 def test_the_remedy_without_a_quorum_names_recover_and_the_archive():
     survivor = member(1, contact={"read_s": math.inf}, metrics={"connected_peers": frozenset()})
-    finding = report(survivor, silent(2, Cause.CLOSED_PORT), silent(3, Cause.CLOSED_PORT)).findings[0]
+    finding = report(
+        survivor, silent(2, FailureCause.CLOSED_PORT), silent(3, FailureCause.CLOSED_PORT)
+    ).findings[0]
     assert re.search("stop all members.*etcdpyutl recover.*--backup-url.*--join", finding.remedy)
     assert "--force-new-cluster" not in finding.remedy
 
@@ -290,7 +292,9 @@ def test_no_failure_is_promised_above_a_quota_that_only_the_metrics_report():
 
 def test_a_member_is_not_called_down_on_the_word_of_a_minority():
     alone = member(1, contact=NO_READ, metrics={"connected_peers": frozenset()})
-    _, closed, hidden = report(alone, silent(2, Cause.CLOSED_PORT), silent(3, Cause.UNKNOWN_NAME)).findings
+    _, closed, hidden = report(
+        alone, silent(2, FailureCause.CLOSED_PORT), silent(3, FailureCause.UNKNOWN_NAME)
+    ).findings
     assert "is down. " in closed.text
     assert "is down, or cannot be reached from here. " in hidden.text
 
@@ -359,11 +363,16 @@ def test_flags_are_compared_by_their_meaning(flag, one, other, differs):
 @pytest.mark.parametrize(
     ("cause", "answer", "expected", "advice"),
     [
-        (Cause.CLOSED_PORT, None, "dead-member", "start it with its data directory"),
-        (Cause.UNKNOWN_NAME, None, "dead-member", "start it with its data directory"),
-        (Cause.CLOSED_PORT, PeerAnswer(is_empty=True), "waiting-member", "Do not start it again"),
-        (Cause.NO_RESPONSE, PeerAnswer(cluster_id=7), "waiting-member", "Leave it running"),
-        (Cause.CLOSED_PORT, PeerAnswer(cluster_id=8), "different-clusters", "save a snapshot of each side"),
+        (FailureCause.CLOSED_PORT, None, "dead-member", "start it with its data directory"),
+        (FailureCause.UNKNOWN_NAME, None, "dead-member", "start it with its data directory"),
+        (FailureCause.CLOSED_PORT, PeerAnswer(is_empty=True), "waiting-member", "Do not start it again"),
+        (FailureCause.NO_RESPONSE, PeerAnswer(cluster_id=7), "waiting-member", "Leave it running"),
+        (
+            FailureCause.CLOSED_PORT,
+            PeerAnswer(cluster_id=8),
+            "different-clusters",
+            "save a snapshot of each side",
+        ),
     ],
 )
 def test_the_peer_port_tells_a_stopped_member_from_a_running_one(cause, answer, expected, advice):
@@ -375,7 +384,7 @@ def test_the_peer_port_tells_a_stopped_member_from_a_running_one(cause, answer, 
 
 def test_the_names_of_containers_need_not_resolve_on_the_host():
     def hidden(number):
-        contact = Contact(url=f"https://m{number}:2379", failure=Failure(Cause.UNKNOWN_NAME))
+        contact = Contact(url=f"https://m{number}:2379", failure=Failure(FailureCause.UNKNOWN_NAME))
         return replace(member(number), contact=contact, peer_urls=(f"https://m{number}:2380",))
 
     found = report(member(1), hidden(2), hidden(3))
@@ -399,12 +408,12 @@ def test_a_login_protects_the_client_port():
 
 def test_other_members_tell_whether_a_silent_one_runs():
     others = (member(1), member(2))
-    assert report(*others, silent(3, Cause.UNKNOWN_NAME)).failures_survived == 1
-    assert codes(*others, silent(3, Cause.UNKNOWN_NAME)) == "unreachable-member"
-    assert codes(*others, silent(3, Cause.NO_RESPONSE)) == "dead-member"
+    assert report(*others, silent(3, FailureCause.UNKNOWN_NAME)).failures_survived == 1
+    assert codes(*others, silent(3, FailureCause.UNKNOWN_NAME)) == "unreachable-member"
+    assert codes(*others, silent(3, FailureCause.NO_RESPONSE)) == "dead-member"
     others = [member(number, metrics={"connected_peers": frozenset({1, 2})}) for number in (1, 2)]
-    assert report(*others, silent(3, Cause.UNKNOWN_NAME)).failures_survived == 0
-    assert codes(*others, silent(3, Cause.UNKNOWN_NAME)) == "dead-member"
+    assert report(*others, silent(3, FailureCause.UNKNOWN_NAME)).failures_survived == 0
+    assert codes(*others, silent(3, FailureCause.UNKNOWN_NAME)) == "dead-member"
 
 
 def test_a_learner_is_no_part_of_the_quorum():
@@ -426,12 +435,15 @@ def test_a_read_replica_is_no_part_of_the_quorum_and_stays_a_learner():
     assert codes(member(1), member(3, is_learner=True, **failed)) == "cut-off-member"
     alone = member(1, **failed, metrics={"connected_peers": frozenset({3})})
     replica = member(3, is_learner=True, **failed, metrics={"connected_peers": frozenset({1})})
-    assert "until 1 more member runs" in report(alone, silent(2, Cause.CLOSED_PORT), replica).findings[0].text
+    assert (
+        "until 1 more member runs"
+        in report(alone, silent(2, FailureCause.CLOSED_PORT), replica).findings[0].text
+    )
 
 
 def test_no_remedy_promotes_a_learner_that_is_down():
     voter = member(1, metrics={"connected_peers": frozenset()})
-    found = report(voter, replace(silent(3, Cause.CLOSED_PORT), is_learner=True))
+    found = report(voter, replace(silent(3, FailureCause.CLOSED_PORT), is_learner=True))
     assert not any(word in report_text(found, has_borders=False).lower() for word in ("promote", "--join"))
 
 
@@ -516,7 +528,7 @@ def test_a_learner_for_backup_is_neither_promoted_nor_removed():
     assert not any("should stay one" in note for note in report(member(1), replica).notes)
 
     old = member(1, status={"version": "3.6.18"}, metrics={"connected_peers": frozenset()})
-    down = replace(silent(3, Cause.CLOSED_PORT), is_learner=True)
+    down = replace(silent(3, FailureCause.CLOSED_PORT), is_learner=True)
     assert codes(old, down) == "dead-member learner"
     found = report(old, replace(down, name="etcd-backup"))
     assert [one.code for one in found.findings] == ["dead-member", "backup-stopped"]
@@ -526,7 +538,7 @@ def test_a_learner_for_backup_is_neither_promoted_nor_removed():
 def test_members_without_a_quorum():
     assert codes(*(member(number, contact=NO_READ) for number in (1, 2, 3))) == "no-leader"
     alone = member(1, contact=NO_READ, metrics={"connected_peers": frozenset()})
-    found = report(alone, silent(2, Cause.CLOSED_PORT), silent(3, Cause.NO_ROUTE))
+    found = report(alone, silent(2, FailureCause.CLOSED_PORT), silent(3, FailureCause.NO_ROUTE))
     assert (found.level, found.title) == (Severity.FAILING, "The cluster has no quorum")
     assert found.findings[0].text == "The cluster cannot write until 1 more member runs."
 

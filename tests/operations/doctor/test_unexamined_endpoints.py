@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from etcdpy.operations.doctor.causes import Cause, Failure
+from etcdpy.operations.doctor.causes import Failure, FailureCause
 from etcdpy.operations.doctor.observations import Contact
 from etcdpy.operations.doctor.report import Severity
 from tests.operations.doctor.reports import member, report
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.land
 URL = "https://m3:2379"
 WORKING = replace(member(3).contact, url=URL)
 UNEXAMINED = {
-    **{str(cause): Contact(url=URL, failure=Failure(cause)) for cause in Cause},
+    **{str(cause): Contact(url=URL, failure=Failure(cause)) for cause in FailureCause},
     "status-refused": replace(WORKING, status=None, read_s=None, refusal="etcdserver: permission denied"),
     "read-refused": replace(WORKING, read_s=None),
     "read-timed-out": replace(WORKING, read_s=math.inf),

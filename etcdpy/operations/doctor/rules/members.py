@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.operations.doctor.causes import Cause
+from etcdpy.operations.doctor.causes import FailureCause
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner, is_read_replica
 from etcdpy.operations.doctor.rules.damage import is_halted
@@ -21,13 +21,13 @@ _ALL_CHECKS: Final = "the data, volume, flags and version"
 _START: Final = "Read the end of its log, and start it with its data directory."
 # Remedies for a member that neither doctor nor its peers can reach, by the cause of the connection failure.
 _DOWN_REMEDIES: Final = {
-    Cause.CLOSED_PORT: _START,
-    Cause.WRONG_URL: _START,
-    Cause.UNKNOWN_NAME: f"{_START} The name of a stopped container or pod does not resolve. If it runs, its "
-    "log says what it waits for.",
-    Cause.NO_ROUTE: f"Check that its machine runs and can be reached. {_START}",
-    Cause.NO_RESPONSE: "Read its log. If it has just started and waits for a quorum, leave it running. "
-    "Otherwise it is frozen or overloaded, so restart it with its data directory.",
+    FailureCause.CLOSED_PORT: _START,
+    FailureCause.WRONG_URL: _START,
+    FailureCause.UNKNOWN_NAME: f"{_START} The name of a stopped container or pod does not resolve. "
+    "If it runs, its log says what it waits for.",
+    FailureCause.NO_ROUTE: f"Check that its machine runs and can be reached. {_START}",
+    FailureCause.NO_RESPONSE: "Read its log. If it has just started and waits for a quorum, leave it "
+    "running. Otherwise it is frozen or overloaded, so restart it with its data directory.",
 }
 
 
@@ -81,9 +81,9 @@ def _may_need_snapshot(member: SeenMember, state: MemberState, seen: Observation
         return True
     failure = member.contact.failure if member.contact else None
     is_closed = failure is not None and failure.cause in (
-        Cause.CLOSED_PORT,
-        Cause.NO_RESPONSE,
-        Cause.NOT_ETCD,
+        FailureCause.CLOSED_PORT,
+        FailureCause.NO_RESPONSE,
+        FailureCause.NOT_ETCD,
     )
     is_starting = state is MemberState.WAITING or (state is MemberState.UNREACHABLE and is_closed)
     return is_starting and not is_isolated(member, seen)
@@ -133,7 +133,7 @@ def _unstarted(member: SeenMember, seen: Observations) -> Finding:
 def _down(member: SeenMember, url: str, failure: Failure, seen: Observations) -> Finding:
     # Without a quorum, the members that respond may be the ones that are cut off.
     is_certain = any(other.metrics for other in seen.members) and (
-        find_quorum(seen).is_confirmed or failure.cause is Cause.CLOSED_PORT
+        find_quorum(seen).is_confirmed or failure.cause is FailureCause.CLOSED_PORT
     )
     doubt = "" if is_certain else ", or cannot be reached from here"
     text = f"{member.label} ({member.id:x}) is down{doubt}. {url}: {failure.text}."
@@ -149,11 +149,11 @@ def _down(member: SeenMember, url: str, failure: Failure, seen: Observations) ->
 
 
 def _unreachable(member: SeenMember, url: str, failure: Failure, seen: Observations) -> Finding | Unchecked:
-    if failure.cause is Cause.UNKNOWN_NAME and _is_peer_host(url, member):
+    if failure.cause is FailureCause.UNKNOWN_NAME and _is_peer_host(url, member):
         reason = "only the members resolve the name, as in a network of containers; add the published address"
         return Unchecked(_ALL_CHECKS, f"{reason} to --endpoints", member.label)
     remedy = failure.remedy
-    if failure.cause in (Cause.CLOSED_PORT, Cause.NO_ROUTE):
+    if failure.cause in (FailureCause.CLOSED_PORT, FailureCause.NO_ROUTE):
         remedy = "Wait if it has just started. Otherwise check its --advertise-client-urls and the firewall."
     remedy += " If it has another address from here, add that to --endpoints."
     text = f"{member.label} runs, but {url} fails: {failure.text}."

@@ -6,13 +6,18 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from etcdpy.operations.doctor.causes import Cause
+from etcdpy.operations.doctor.causes import FailureCause
 from etcdpy.operations.doctor.rules.links import failures_survived, is_isolated, is_linked
 from etcdpy.operations.doctor.rules.volumes import has_full_volume, quota_bytes
 lazy from etcdpy.operations.doctor.observations import Contact, Observations, SeenMember
 
 # Failures that mark a member as down if no metrics are available. Other causes imply that a server responded.
-_MAYBE_DOWN: Final = (Cause.UNKNOWN_NAME, Cause.CLOSED_PORT, Cause.NO_ROUTE, Cause.WRONG_URL)
+_MAYBE_DOWN: Final = (
+    FailureCause.UNKNOWN_NAME,
+    FailureCause.CLOSED_PORT,
+    FailureCause.NO_ROUTE,
+    FailureCause.WRONG_URL,
+)
 # A member lags if it is more than LAG_ENTRIES behind and does not catch up within LAG_S.
 LAG_ENTRIES: Final = 1000
 LAG_S: Final = 1.0
@@ -211,13 +216,13 @@ def state_of(member: SeenMember, seen: Observations) -> MemberState:
     return MemberState.LAGS if was_behind and contact.read_s > LAG_S else MemberState.WORKS
 
 
-def _state_without_connection(member: SeenMember, cause: Cause, seen: Observations) -> MemberState:
+def _state_without_connection(member: SeenMember, cause: FailureCause, seen: Observations) -> MemberState:
     """Infer the state of an unreachable member from its peer port and from its peers' metrics."""
     absent = MemberState.WAITING if member.peer_answer else MemberState.DOWN
-    if cause is Cause.NO_RESPONSE:  # the connections of a frozen member stay open for some time
+    if cause is FailureCause.NO_RESPONSE:  # the connections of a frozen member stay open for some time
         return absent
     if _is_dialled(member, seen):
-        is_waiting = cause is Cause.CLOSED_PORT and _is_confirmed(seen) is False
+        is_waiting = cause is FailureCause.CLOSED_PORT and _is_confirmed(seen) is False
         return MemberState.WAITING if is_waiting else MemberState.UNREACHABLE
     is_leader = any(other.status is not None and other.status.leader == member.id for other in seen.members)
     may_run = cause not in _MAYBE_DOWN or (is_leader and _is_confirmed(seen))

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from etcdpy.operations.doctor.causes import Cause
+from etcdpy.operations.doctor.causes import FailureCause
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.timing import DAY_S, span_text
 from etcdpy.state.cluster.urls import Url, valid_urls
@@ -160,7 +160,7 @@ def _has_container_network(member: SeenMember, seen: Observations) -> bool:
         return member.metrics.has_container_network
     # The host of a Compose cluster cannot resolve the members' names, and reaches only the given endpoints.
     failure = member.contact.failure if member.contact else None
-    if failure is None or not (failure.cause is Cause.UNKNOWN_NAME or seen.has_container_network):
+    if failure is None or not (failure.cause is FailureCause.UNKNOWN_NAME or seen.has_container_network):
         return False
     reached = [peer for peer in seen.members if peer.metrics is not None]
     return bool(reached) and all(_is_internal(peer, peer.peer_urls, seen) for peer in reached)
