@@ -5,7 +5,8 @@ Programs use `client`, `embed` and `testing`. The parts, from the top; each impo
     commands            etcdpy, etcdpyctl, etcdpyutl and the proxies
     testing             pytest fixtures, clusters of processes, network faults
     tools               the logic of `apply`, `rollback`, `cp`, `history`, `kube` and `auth apply`
-    embed               assembles a running member from the parts below
+    embed               the public names that run a member inside a program
+    lifecycle           builds a member from the parts below, starts it and stops it
     operations          what a member can run without: backup, --join, doctor, console, tracing
     api, client         the client port and the peer port; the client library
     server, net         the member, which proposes and applies log entries; HTTP and TLS

@@ -15,7 +15,7 @@
     audit       the audit log: who has sent which request, and what came of it
     tracing     OpenTelemetry spans for client requests
 
-`etcdpy.embed` connects them to a member; the member and its ports never import them. They add no entry types
+`lifecycle` connects them to a member; the member and its ports never import them. They add no entry types
 and no hidden keys to the replicated state, so they work in a cluster that also has etcd members. A tool
 reports only what it has checked, and says what it could not check.
 

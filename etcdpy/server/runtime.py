@@ -1,7 +1,7 @@
 """Assembles a running member: Raft, state, WAL, Raft loop, background tasks and the client API.
 
-`embed` and the simulator both use this module. They only differ in the `Platform` (clock, event loop, disk,
-random numbers), so the simulator tests the code that runs in production.
+`lifecycle` and the simulator both use this module. They only differ in the `Platform` (clock, event loop,
+disk, random numbers), so the simulator tests the code that runs in production.
 """
 
 from collections.abc import Callable

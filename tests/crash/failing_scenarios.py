@@ -22,6 +22,7 @@ from etcdpy.commands.utl import main as utl
 from etcdpy.config.logs.line_queue import flush_all
 from etcdpy.config.logs.logger import Logger
 from etcdpy.foundation import paths
+from etcdpy.lifecycle import steps
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import TimelineCatalog
 from etcdpy.operations.backup.directory_store import DirectoryStore
@@ -49,8 +50,8 @@ if TYPE_CHECKING:
 VALUE: Final = b"v" * 1000
 SNAPSHOT_COUNT: Final = 8
 # Frames of the start and of the shutdown, which only the first two scenarios need to cover.
-START: Final = r"embed:\d+:(start|_run)\b"
-SHUTDOWN: Final = r"embed:\d+:stop\b"
+START: Final = r"(steps:\d+:start|program:\d+:_run)\b"
+SHUTDOWN: Final = r"steps:\d+:stop\b"
 
 
 def make_runs_cheap() -> None:
@@ -59,7 +60,7 @@ def make_runs_cheap() -> None:
     vars(remote_member)["DIAL_PAUSE_S"] = 0.02
     vars(port)["PEERS_POLL_INTERVAL_S"] = 0.01
     # The library cannot see the syncs that the kernel runs in the background.
-    vars(embed)["open_kernel_sync"] = lambda *_: None
+    vars(steps)["open_kernel_sync"] = lambda *_: None
     for module in pkgutil.walk_packages(utl_package.__path__, f"{utl_package.__name__}."):
         importlib.import_module(module.name)
 

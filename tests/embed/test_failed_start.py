@@ -9,6 +9,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.sources import load
+from etcdpy.lifecycle import steps
 from etcdpy.storage.wal import WalError
 from etcdpy.testing.ports import free_ports
 from tests.embed.used_directory import run_member
@@ -27,7 +28,7 @@ def test_leftover_that_cannot_be_removed(tmp_path):
 
 
 def test_no_thread_is_left(tmp_path):
-    with patch.object(embed, "LogWriter", side_effect=RuntimeError("no thread")), pytest.raises(RuntimeError):
+    with patch.object(steps, "LogWriter", side_effect=RuntimeError("no thread")), pytest.raises(RuntimeError):
         run_member(tmp_path, 1)
     run_member(tmp_path, 1)
 

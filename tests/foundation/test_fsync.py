@@ -15,6 +15,7 @@ from etcdpy.commands.utl import main as utl
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.foundation import fsync
+from etcdpy.lifecycle import steps
 from etcdpy.net.tls.certificates import make_self_signed
 
 F_FULLFSYNC = 51
@@ -30,7 +31,7 @@ class MacOs:
         monkeypatch.setattr(fcntl, "fcntl", self.fcntl)
         monkeypatch.setattr(os, "fsync", lambda descriptor: self.plain.append(os.fstat(descriptor).st_ino))
         monkeypatch.delattr(os, "fdatasync", raising=False)
-        monkeypatch.setattr(embed, "open_kernel_sync", lambda *_: None)
+        monkeypatch.setattr(steps, "open_kernel_sync", lambda *_: None)
 
     def fcntl(self, descriptor, command, *arguments):
         if command != F_FULLFSYNC:

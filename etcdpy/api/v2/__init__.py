@@ -6,5 +6,5 @@
     growth            refuses writes that grow the store during a NOSPACE alarm
     raft_statistics   counts Raft messages for `/v2/stats`
 
-`embed` adds two objects to a member: `V2Extension` is the replicated store, and `V2Api` serves HTTP.
+`lifecycle` adds two objects to a member: `V2Extension` is the replicated store, and `V2Api` serves HTTP.
 """

@@ -1,6 +1,6 @@
 """A member's system dependencies: clock, event loop, threads, disk and random numbers.
 
-`embed` supplies the real implementations, and the simulator supplies simulated ones
+`lifecycle` supplies the real implementations, and the simulator supplies simulated ones
 (`tests.simulation.machine`).
 """
 

@@ -92,7 +92,7 @@ class Wakeup:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Member:
-    """One member of a cluster. `server.runtime` and `embed` connect it to the disk, network and clock.
+    """One member of a cluster. `server.runtime` and `lifecycle` connect it to the disk, network and clock.
 
     Attributes:
         applied_index: index of the last entry that is completely applied. It never decreases, and never

@@ -12,6 +12,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.api.rpc.port import tls_transport
 from etcdpy.config.settings import Config
+from etcdpy.lifecycle import steps
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.scheduler import Scheduler
@@ -65,7 +66,7 @@ def send(peer, name, password, *fields, method="Authenticate"):
 @asynccontextmanager
 async def busy_member(tmp_path, monkeypatch, processors=1):
     """Run a member with authentication, whose threads for passwords will not finish their first job."""
-    monkeypatch.setattr(embed, "processor_count", lambda: processors)
+    monkeypatch.setattr(steps, "processor_count", lambda: processors)
     config = Config.for_test(tmp_path)
     config.bcrypt_cost = 4
     async with embed.member(config) as server:

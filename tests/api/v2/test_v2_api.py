@@ -12,6 +12,7 @@ from etcdpy.api.v2.extension import encode_entry, store_of
 from etcdpy.api.v2.http import key_requests
 from etcdpy.api.v2.store import V2Error
 from etcdpy.config.logs.logger import Logger
+from etcdpy.lifecycle import steps
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.server.base.errors import NotSupported
 from etcdpy.server.base.extension import Extension
@@ -79,7 +80,7 @@ def test_watcher_is_removed_when_its_client_disconnects(tmp_path: Path) -> None:
 @pytest.mark.patches
 def test_member_works_without_the_v2_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A member whose extension has no data refuses v2 requests and writes snapshots of its membership."""
-    monkeypatch.setattr(embed, "V2Extension", Extension)
+    monkeypatch.setattr(steps, "V2Extension", Extension)
 
     async def scenario() -> None:
         (config,) = configurations(tmp_path, 1)

@@ -233,10 +233,10 @@ def test_help_marks_the_flags_without_effect() -> None:
 PACKAGE = Path(ROOT) / "etcdpy"
 SOURCES = {
     path: path.read_text()
-    for name in ("server", "config/logs", "api", "net", "state", "operations")
+    for name in ("server", "config/logs", "api", "net", "state", "operations", "lifecycle")
     for path in (PACKAGE / name).rglob("*.py")
     if path.name != "startup_settings.py" and not {"doctor", "console"} & set(path.parts)
-} | {path: path.read_text() for path in (PACKAGE / "embed.py", PACKAGE / "commands/cli.py")}
+} | {PACKAGE / "commands/cli.py": (PACKAGE / "commands/cli.py").read_text()}
 
 
 def readers_of(name: str) -> list[Path]:

@@ -45,7 +45,7 @@ SECRETS = [
 @pytest.fixture(autouse=True)
 def keep_process_state(monkeypatch):
     monkeypatch.setattr(signal, "signal", lambda *_: None)
-    monkeypatch.setattr("etcdpy.embed.raise_descriptor_limit", lambda: None)
+    monkeypatch.setattr("etcdpy.lifecycle.program.raise_descriptor_limit", lambda: None)
 
 
 def check_output(capfd):

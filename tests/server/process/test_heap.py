@@ -50,6 +50,7 @@ SERVER = """
 import asyncio, signal, sys
 from pathlib import Path
 from etcdpy import embed
+from etcdpy.lifecycle.program import _run
 from etcdpy.server.process import heap
 
 class JumpingLoop(asyncio.SelectorEventLoop):
@@ -61,7 +62,7 @@ async def main():
     checks, ready = [], asyncio.Event()
     heap.HeapTrimmer.check = lambda self: checks.append(self)
     config = embed.Config.for_test(Path(sys.argv[1]))
-    running = asyncio.create_task(embed._run(config, embed.Logger.silent(), "", lambda _: ready.set(), print))
+    running = asyncio.create_task(_run(config, embed.Logger.silent(), "", lambda _: ready.set(), print))
     await ready.wait()
     for _ in range(3):
         checks.clear()

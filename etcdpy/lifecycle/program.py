@@ -1,0 +1,149 @@
+"""Runs a member as a program: process settings, signals, the last log lines and the exit status."""
+
+import asyncio
+import gc
+import os
+import signal
+import sys
+from collections.abc import Callable
+
+from etcdpy.config import process
+from etcdpy.config.logs.logger import Logger, error_text
+from etcdpy.foundation.memory import free_large_buffers_at_once, save_address_space
+from etcdpy.foundation.systems.limits import raise_descriptor_limit
+from etcdpy.foundation.systems.signals import on_hangup
+from etcdpy.lifecycle.steps import Server, StartError, _first, start
+from etcdpy.server.base.errors import PermanentlyRemoved
+from etcdpy.server.process import heap
+from etcdpy.server.process.descriptors import RESERVED_DESCRIPTORS, descriptors_max
+from etcdpy.server.process.exception_handler import ExceptionHandler
+from etcdpy.server.process.late_modules import keep_late_modules
+from etcdpy.server.startup import bootstrap
+from etcdpy.server.startup.crash_note import CrashNote, may_be_damage
+from etcdpy.server.startup.start_error import start_error_text
+from etcdpy.storage.backend import BackendError
+from etcdpy.storage.wal import WalError
+lazy from etcdpy.config.settings import Config
+
+type _OnReady = Callable[[Server], None] | None
+
+SWITCH_INTERVAL_S = 0.000_5
+# Requests create no reference cycles, so the default thresholds only waste time. But a collection stops the
+# event loop for 0.6 ms for each 1,000 objects that it visits. So the two young generations stay small, and a
+# full collection follows only after millions of new objects. With 6,000, the requests in flight would
+# start collections, which cost a put 3 %.
+GC_THRESHOLDS = (20_000, 0, 120)
+# Exit status after a disk failure or an internal error.
+EXIT_FAILURE = 1
+EXIT_REMOVED = 0
+
+
+def run(
+    config: Config,
+    log: Logger,
+    root_password: str = "",
+    on_ready: _OnReady = None,
+    on_failure: Callable[[str], None] = lambda _cause: None,
+) -> int:
+    """Run a member until a signal stops it, and return the exit status of the command.
+
+    Args:
+        on_ready: called when the member has begun to serve clients.
+        on_failure: called with the cause after the last log line, if the member cannot start or go on.
+    """
+    raise_descriptor_limit()
+    save_address_space()
+    free_large_buffers_at_once()
+    if descriptors_max() <= RESERVED_DESCRIPTORS:
+        limits = {"limit": descriptors_max(), "recommended-limit": RESERVED_DESCRIPTORS}
+        cause = "file descriptor limit of etcd process is too low; please set higher"
+        try:
+            log.fatal(cause, **limits)
+        finally:
+            on_failure(cause)
+    # Limits how long a thread that finishes disk I/O waits for the event loop to release the GIL.
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    keep_late_modules()
+    gc.collect()  # each dataclass with slots has replaced a class, which is now garbage
+    gc.freeze()
+    gc.set_threshold(*GC_THRESHOLDS)
+    gc.enable()
+    result = process.run(_run(config, log, root_password, on_ready, on_failure))
+    return process.end_by(result) if isinstance(result, signal.Signals) else result
+
+
+def _exit_status(error: Exception) -> int:
+    return EXIT_REMOVED if isinstance(error, PermanentlyRemoved) else EXIT_FAILURE
+
+
+async def _run(
+    config: Config, log: Logger, root_password: str, on_ready: _OnReady, on_failure: Callable[[str], None]
+) -> signal.Signals | int:
+    loop = asyncio.get_running_loop()
+    faults = ExceptionHandler(log)
+    loop.set_exception_handler(faults)
+    signalled = process.stop_signal()
+    on_hangup(loop, lambda: None)  # logrotate may send it at any time
+    where = bootstrap.layout(config)
+    crash_note = CrashNote(where.snap_dir)
+    if os.access(where.lock, os.W_OK):  # a directory that is new or belongs to etcd gets no note yet
+        crash_note.arm()
+    # The first member of a new cluster waits here for its peers, so a signal must be able to end the wait.
+    starting = loop.create_task(start(config, log, root_password=root_password))
+    await _first(signalled, starting)
+    if not starting.done():
+        starting.cancel()
+        await asyncio.wait([starting])
+        return signalled.result()
+    try:
+        server = starting.result()
+    except StartError as error:
+        text = start_error_text(error, config)
+        log.error("failed to start etcd", error=text)
+        on_failure(text)
+        return _exit_status(error)
+    except Exception as error:
+        crash_note.write(error)
+        raise
+    crash_note.arm()
+    faults.member = server.member
+    on_hangup(loop, server._reopen_audit_log)
+    if server._listeners is not None:
+        server._listeners.every(heap.CHECK_INTERVAL_S, heap.HeapTrimmer().check)
+    if not server.failed.done():
+        process.notify_init(log)
+        if on_ready is not None:
+            on_ready(server)
+    await _first(signalled, server.failed)
+    if server.failed.done():
+        faults.exit_if_out_of_memory()
+        log.warn("server error", error=server.failed.result())
+        if may_be_damage(server.failed.result()):
+            crash_note.write(server.failed.result())
+    if signalled.done():
+        log.info("received signal; shutting down", signal=process.SIGNAL_NAMES[signalled.result()])
+    is_closed = await _close(server)
+    if not signalled.done():
+        on_failure(error_text(server.failed.result()))
+        return _exit_status(server.failed.result())
+    return signalled.result() if is_closed else EXIT_FAILURE
+
+
+async def _close(server: Server) -> bool:
+    """Stop the member, and return whether its files were closed without an error."""
+    config = server.config
+    log = server.log
+    identity = {
+        "name": config.name,
+        "data-dir": str(config.data_dir),
+        "advertise-peer-urls": config.initial_advertise_peer_urls,
+        "advertise-client-urls": config.advertise_client_urls,
+    }
+    log.info("closing etcd server", **identity)
+    try:
+        await server.stop()
+    except (WalError, BackendError, OSError) as error:
+        log.error("failed to close etcd server", error=error_text(error))
+        return False
+    log.info("closed etcd server", **identity)
+    return True
