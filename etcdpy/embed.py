@@ -12,8 +12,9 @@ from pathlib import Path
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import ConfigError
+from etcdpy.lifecycle.preparation import StartError, StartFailed
 from etcdpy.lifecycle.program import run
-from etcdpy.lifecycle.steps import Server, StartError, StartFailed, start
+from etcdpy.lifecycle.steps import Server, start
 from etcdpy.server.startup import bootstrap
 from etcdpy.state.cluster.bootstrap import BootstrapError
 lazy from etcdpy.net.srv_records import SrvResolver

@@ -12,7 +12,8 @@ from etcdpy.config.logs.logger import Logger, error_text
 from etcdpy.foundation.memory import free_large_buffers_at_once, save_address_space
 from etcdpy.foundation.systems.limits import raise_descriptor_limit
 from etcdpy.foundation.systems.signals import on_hangup
-from etcdpy.lifecycle.steps import Server, StartError, _first, start
+from etcdpy.lifecycle.preparation import StartError
+from etcdpy.lifecycle.steps import Server, start
 from etcdpy.server.base.errors import PermanentlyRemoved
 from etcdpy.server.process import heap
 from etcdpy.server.process.descriptors import RESERVED_DESCRIPTORS, descriptors_max
@@ -90,7 +91,7 @@ async def _run(
         crash_note.arm()
     # The first member of a new cluster waits here for its peers, so a signal must be able to end the wait.
     starting = loop.create_task(start(config, log, root_password=root_password))
-    await _first(signalled, starting)
+    await asyncio.wait([signalled, starting], return_when=asyncio.FIRST_COMPLETED)
     if not starting.done():
         starting.cancel()
         await asyncio.wait([starting])
@@ -107,14 +108,14 @@ async def _run(
         raise
     crash_note.arm()
     faults.member = server.member
-    on_hangup(loop, server._reopen_audit_log)
-    if server._listeners is not None:
-        server._listeners.every(heap.CHECK_INTERVAL_S, heap.HeapTrimmer().check)
+    if server._audit is not None:
+        on_hangup(loop, server._audit.reopen)
+    server._listeners.every(heap.CHECK_INTERVAL_S, heap.HeapTrimmer().check)
     if not server.failed.done():
         process.notify_init(log)
         if on_ready is not None:
             on_ready(server)
-    await _first(signalled, server.failed)
+    await asyncio.wait([signalled, server.failed], return_when=asyncio.FIRST_COMPLETED)
     if server.failed.done():
         faults.exit_if_out_of_memory()
         log.warn("server error", error=server.failed.result())

@@ -1,108 +1,190 @@
-"""The order in which a member starts and stops."""
+"""The order in which a member starts and stops.
+
+A start has three parts. `_open` checks the settings, locks the data directory and finds the cluster.
+`Server.__init__` opens the data and builds the components. `Server._serve` runs a list of steps, which ends
+when clients are served.
+
+Code that opens a resource also adds its release to `Shutdown`. The releases run in the order of `Stop`, both
+for `Server.stop` and after a start that has raised an error or was cancelled. A start keeps no global state,
+so a process can start a member again.
+"""
 
 import asyncio
 import os
 import random
 import time
-from collections.abc import Coroutine, Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
+from contextlib import AsyncExitStack
+from enum import IntEnum, auto
 from functools import partial
-from typing import Any
+from inspect import isawaitable
 
 from etcdpy.api.callbacks import result_of
-from etcdpy.api.listen_urls import check_listen_urls
-from etcdpy.api.peer.initial_cluster import find_cluster
 from etcdpy.api.peer.local_member import LocalMemberAdapter
-from etcdpy.api.peer.port import PeerPort, local_address_of
+from etcdpy.api.peer.port import PeerPort
 from etcdpy.api.peer.startup import Startup
 from etcdpy.api.rpc.port.member_port import member_listeners
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.config.harms import judge_start
-from etcdpy.config.image_variables import check_password
-from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.logs.logger import Logger
-from etcdpy.config.validation import check_system, missing_tracing_error
-from etcdpy.config.value_types import ConfigError
+from etcdpy.config.unmet import ROOT_PASSWORD
 from etcdpy.foundation.metrics.process import process_families
-from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
-from etcdpy.operations import root_user
+from etcdpy.lifecycle import preparation
 from etcdpy.operations.console.console import Console, routes_when_off
-from etcdpy.operations.fencing.first_start import check_set_aside
 from etcdpy.operations.fencing.guard import Guard
-from etcdpy.raft.errors import MalformedMessage
-from etcdpy.server.background.corruption_check import DataInconsistent
 from etcdpy.server.background.tasks import TaskHooks
 from etcdpy.server.base.errors import PermanentlyRemoved
-from etcdpy.server.base.extension import CorruptExtension
 from etcdpy.server.base.platform import MemberLoop, Platform, ThreadWorker
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.disk.kernel_sync import open_kernel_sync
 from etcdpy.server.disk.log_writer import LogWriter
 from etcdpy.server.process.processors import processor_count
 from etcdpy.server.report import backup_settings
-from etcdpy.server.report import startup_settings as config_report
 from etcdpy.server.report.metric_names import single
 from etcdpy.server.report.metrics import member_families
 from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
-from etcdpy.server.startup import bootstrap, force_flag
+from etcdpy.server.startup import bootstrap
 from etcdpy.server.startup.databases import DatabaseFiles
-from etcdpy.server.startup.fence import Fence
-from etcdpy.server.startup.restored_log import move_restored_log
-from etcdpy.state.auth import AuthError
-from etcdpy.state.cluster.bootstrap import BootstrapError, Cluster
-from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.cluster.urls import parse_urls
 from etcdpy.storage import wal
-from etcdpy.storage.backend import BackendCorrupt, BackendError, BackendFull, explained
-from etcdpy.storage.wal import WalError
+from etcdpy.storage.backend import BackendCorrupt, BackendFull, explained
 lazy from etcdpy.api.peer.tls import PeerTls
-lazy from etcdpy.api.rpc.port.listeners import Listeners
-lazy from etcdpy.api.rpc.port.tls import ServerTls
 lazy from etcdpy.api.v2.http.keys import V2Api
 lazy from etcdpy.api.v2.raft_statistics import Statistics
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.foundation.metrics import Family
 lazy from etcdpy.net.http1.messages import Handler
 lazy from etcdpy.net.srv_records import SrvResolver
-lazy from etcdpy.net.tls.member_files import check_own_chains
-lazy from etcdpy.net.tls.verifier import now
+lazy from etcdpy.operations import root_user
 lazy from etcdpy.operations.audit.audit import Audit
 lazy from etcdpy.operations.backup.archiver.service import Backup
 lazy from etcdpy.operations.doctor.member_certificates import MemberCertificates
-lazy from etcdpy.operations.join.archive_check import FindData, check_bootstrap
-lazy from etcdpy.operations.join.decision import Found
-lazy from etcdpy.operations.join.force_check import check_force
-lazy from etcdpy.operations.join.joiner import find_place, promote
+lazy from etcdpy.operations.join.joiner import promote
 lazy from etcdpy.operations.join.login_check import CHECK_INTERVAL_S, LoginCheck
 lazy from etcdpy.operations.join.lost_vote import forget_vote, wants_vote
 lazy from etcdpy.operations.tracing.tracing import Tracing
 lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.state.cluster.bootstrap import Cluster
+
+type Step = Callable[[], object]  # a function or a coroutine function
 
 # Password hashing uses one thread per available CPU, up to this limit (about 600 logins per second).
 LOGIN_THREADS_MAX = 32
 
 
-class StartFailed(Exception):
-    """A member cannot start with the requested settings."""
+class Stop(IntEnum):
+    """The steps of a stop, in their order. A step is skipped if the start has not opened its resource."""
+
+    CONSOLE = auto()  # close its connections to other members
+    WATCH_EVENTS = auto()  # events of acknowledged writes may still be queued; send them
+    CLIENT_PORT = auto()  # reject new RPCs, and let the running ones finish
+    LEADERSHIP = auto()  # transfer it, to spare the cluster an election timeout
+    STARTUP_TASKS = auto()  # they may still wait for peers
+    BACKUP = auto()  # upload the last changes, which needs a running member
+    MEMBER = auto()  # stop Raft, and fail the pending requests
+    FENCING = auto()  # cancel its requests to peers
+    PEER_PORT = auto()
+    AUDIT_LOG = auto()  # after the member, so that it has the outcome of each request
+    LOGIN_THREADS = auto()
+    LOG_WRITER = auto()  # finish the writes to the WAL
+    FILES = auto()  # close the WAL, then flush and close the database
+    LOCK = auto()  # unlock the data directory
+    TRACING = auto()  # export the remaining spans
+    LOGGER = auto()  # only if `start` has created it
 
 
-# Startup errors that are logged as a single line. Any other exception is a bug and prints a traceback.
-StartError = (
-    bootstrap.DataDirectoryError,
-    BootstrapError,
-    ConfigError,
-    WalError,
-    MalformedMessage,
-    BackendError,
-    CorruptMembership,
-    CorruptExtension,
-    AuthError,
-    DataInconsistent,
-    StartFailed,
-    OSError,
-)
+class Shutdown:
+    """The releases of the resources that one start has opened."""
+
+    def __init__(self) -> None:
+        self._releases: dict[Stop, Step] = {}
+
+    def add(self, step: Stop, release: Step) -> None:
+        """Set the function that a step of the stop calls."""
+        self._releases[step] = release
+
+    async def release(self) -> None:
+        """Run each release once. If one raises an error, run the others before the error propagates."""
+        async with AsyncExitStack() as stack:  # it runs the last callback first
+            for step in sorted(self._releases, reverse=True):
+                stack.push_async_callback(_run_step, self._releases.pop(step))
+
+
+async def _run_step(step: Step) -> None:
+    result = step()
+    if isawaitable(result):
+        await result
+
+
+async def start(
+    config: Config,
+    log: Logger | None = None,
+    srv: SrvResolver | None = None,
+    *,
+    root_password: str = "",
+) -> Server:
+    """Start a member on the running event loop. Return once it is serving or has failed (`Server.failed`).
+
+    Args:
+        root_password: if set, enables authentication before clients are served, unless the cluster has had it
+            before. It is also the default password for `config.join`.
+        srv: the resolver for `--discovery-srv`. The default uses the system's DNS servers.
+
+    Raises:
+        bootstrap.DataDirectoryError: the data directory cannot be used.
+        BootstrapError, ConfigError: there is no data, and the settings describe no cluster to create or join.
+        OSError: an address cannot be bound.
+    """
+    shutdown = Shutdown()
+    try:
+        server = await _open(config, log, srv, root_password, shutdown)
+        await server._serve()
+    except BaseException:
+        await shutdown.release()
+        raise
+    return server
+
+
+async def _open(
+    config: Config, log: Logger | None, srv: SrvResolver | None, root_password: str, shutdown: Shutdown
+) -> Server:
+    """Check the settings, lock the data directory, find the cluster, and create the server."""
+    preparation.check_settings(config, root_password)
+    if log is None:
+        log = Logger.from_config(config)
+        shutdown.add(Stop.LOGGER, log.close)
+    tracing = None
+    if config.enable_distributed_tracing:  # a wrong setting must fail before a member is created
+        tracing = preparation.open_tracing(config)
+        shutdown.add(Stop.TRACING, tracing.close)
+        log.info("distributed tracing setup enabled")
+    preparation.warn_about_settings(config, log)
+    backup = Backup(config, log) if config.backup_url else None
+
+    bootstrap.check_data_directory(config, log)  # before the lock, which adds a file
+    lock = bootstrap.lock_data_directory(bootstrap.layout(config))
+    shutdown.add(Stop.LOCK, partial(os.close, lock))
+    preparation.prepare_files(config, log)
+    audit = None
+    if config.audit_log_path:  # a wrong path must fail before a join, which changes the cluster
+        audit = Audit(config, log)
+        shutdown.add(Stop.AUDIT_LOG, audit.close)
+
+    has_data = bootstrap.has_data(config)
+    judge_start(config, has_data=has_data, has_password=bool(root_password))
+    preparation.log_settings(config, log, has_data=has_data)
+    if not has_data:
+        await preparation.check_first_start(config, log)
+    tls = PeerTls(config, log) if config.has_peer_tls else None
+    cluster = None
+    is_newly_forced = False
+    if not has_data:
+        config, cluster = await preparation.choose_cluster(config, log, tls, srv, root_password, backup)
+    elif config.force_new_cluster:
+        is_newly_forced = await preparation.check_forced_start(config, log, tls)
+    return Server(config, log, cluster, tls, root_password, is_newly_forced, audit, backup, tracing, shutdown)
 
 
 class Server:
@@ -117,201 +199,185 @@ class Server:
     """
 
     def __init__(
-        self, config: Config, log: Logger, cluster: Cluster | None, tls: PeerTls | None = None
+        self,
+        config: Config,
+        log: Logger,
+        cluster: Cluster | None,
+        tls: PeerTls | None,
+        root_password: str,
+        is_newly_forced: bool,
+        audit: Audit | None,
+        backup: Backup | None,
+        tracing: Tracing | None,
+        shutdown: Shutdown,
     ) -> None:
         self.config = config
         self.log = log
+        self.backup = backup
+        self._audit = audit
+        self._root_password = root_password
+        self._shutdown = shutdown
         self._loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[Exception] = self._loop.create_future()
+        self._starting: asyncio.Timeout | None = None
+        self._login_check: LoginCheck | None = None
+        platform = self._open_data(cluster)
+        self._create_peer_port(platform, cluster, tls)
+        self._lost_protections = list(backup_settings.lost_protections(config, self.member.state.backend))
+        for flag in self._lost_protections:
+            log.warn(backup_settings.WARNINGS[flag])
+        has_certificates = config.cert_file or config.auto_tls or config.has_peer_tls
+        self._certificates = MemberCertificates(config) if has_certificates else None
+        if backup is not None:
+            backup.attach(self._runtime, platform)
+            shutdown.add(Stop.BACKUP, backup.stop)
+        self._create_client_port(tracing, is_newly_forced)
+
+    async def _serve(self) -> None:
+        """Run the remaining steps of the start. If the member fails, cancel the current step and return."""
+        startup = self._startup
+        steps: list[Step] = [
+            self._bind_ports,  # first, so that an unavailable address is reported early
+            startup.defragment,  # with --bootstrap-defrag-threshold-megabytes
+            startup.check_data,  # with the feature gate InitialCorruptCheck
+            startup.apply_forced_log,  # --force-new-cluster removes the others before they can connect
+            startup.open_peer_port,
+            self._check_recovery,  # a recovered member must not compete with the cluster that it replaces
+            self._start_raft,  # the metrics are served from here on, also without a quorum
+            startup.wait_until_published,  # needs a quorum
+            startup.compare_members,  # after a join
+            self._guard.confirm_joined,  # removes the mark of --set-aside
+            self._require_login,  # without a root password
+            self._become_voter,  # with --join
+            self._enable_authentication,  # with a root password
+            self._serve_clients,  # last, so that no client sees a store that is still open to all
+        ]
+        # This timeout has no deadline. `_fail` makes it expire, which cancels the step that is waiting.
+        starting = asyncio.timeout(None)
+        try:
+            async with starting as self._starting:
+                for step in steps:
+                    if self.failed.done():
+                        break
+                    await _run_step(step)
+        except TimeoutError:
+            if not starting.expired():
+                raise
+        finally:
+            self._starting = None
+
+    def _fail(self, error: Exception) -> None:
+        if not isinstance(error, PermanentlyRemoved):  # the state of a member that has failed is not trusted
+            self._may_write = False
+        if not self.failed.done():
+            self.failed.set_result(error)
+            if self._starting is not None:
+                self._starting.reschedule(0)
+
+    async def stop(self) -> None:
+        """Stop gracefully: reject new RPCs, finish running ones, flush, and unlock the data directory."""
+        await self._shutdown.release()
+
+    @property
+    def client_urls(self) -> list[str]:
+        """URLs of the client listeners."""
+        return self._listeners.urls
+
+    # Building the components.
+
+    def _open_data(self, cluster: Cluster | None) -> Platform:
+        """Open the WAL and the database, and recover the member from them."""
+        config = self.config
         loop = MemberLoop(self._loop)
         login_threads = min(processor_count(), LOGIN_THREADS_MAX)
-        self._logins_pool = ThreadPoolExecutor(login_threads, "login")
-        databases = DatabaseFiles(config, bootstrap.layout(config).backend, loop.call_from_thread, log)
+        logins = ThreadPoolExecutor(login_threads, "login")
+        self._shutdown.add(Stop.LOGIN_THREADS, partial(logins.shutdown, wait=False, cancel_futures=True))
+        self._databases = DatabaseFiles(
+            config, bootstrap.layout(config).backend, loop.call_from_thread, self.log
+        )
         platform = Platform(
             loop=loop,
             clock=time.monotonic,
             unix_ns=time.time_ns,
             randrange=random.SystemRandom().randrange,
             files=wal.RealFiles(unsafe_no_fsync=config.unsafe_no_fsync),
-            databases=databases,
+            databases=self._databases,
             tokens=config.create_tokens(),
             worker=ThreadWorker(loop),
-            login_worker=ThreadWorker(loop, self._logins_pool),
+            login_worker=ThreadWorker(loop, logins),
             login_threads=login_threads,
             scheduler=Scheduler(self._loop.call_soon),
             extension=V2Extension,
         )
-        with explained(databases.path):
-            runtime = Runtime(config, log, cluster, platform, self._fail)
-        self._runtime = runtime
-        self._platform = platform
-        self.member = runtime.member
-        try:
-            self._disk = self._open_log_writer(loop)
-        except BaseException:  # no descriptor or thread is left
-            runtime.storage.close()
-            self.member.state.backend.abandon()
-            raise
-        host = LocalMemberAdapter(runtime, databases.received)
-        self.peers = PeerPort(host, self.member, log, tls)
+        with explained(self._databases.path):
+            self._runtime = Runtime(config, self.log, cluster, platform, self._fail)
+        self.member = self._runtime.member
+        self._may_write = False  # if no descriptor or thread is left for the writer, a flush would fail too
+        self._shutdown.add(Stop.FILES, self._close_files)
+        if config.unsafe_no_fsync:
+            self._disk = LogWriter(loop.call_from_thread, skips_syncs=True)
+        else:
+            kernel = open_kernel_sync(loop.add_reader, self._loop.remove_reader)
+            self._disk = LogWriter(loop.call_from_thread, kernel=kernel)
+        self._shutdown.add(Stop.LOG_WRITER, self._close_log_writer)
+        self._shutdown.add(Stop.MEMBER, self.member.stop)
+        self._may_write = True
+        return platform
+
+    def _create_peer_port(self, platform: Platform, cluster: Cluster | None, tls: PeerTls | None) -> None:
+        """Create the peer port, and the parts of the member that need it."""
+        runtime = self._runtime
+        host = LocalMemberAdapter(runtime, self._databases.received)
+        self.peers = PeerPort(host, self.member, self.log, tls)
+        self._shutdown.add(Stop.PEER_PORT, self.peers.stop)
         transport = self.peers.transport
         self._guard = Guard(runtime, platform.files, transport.client)
+        self._shutdown.add(Stop.FENCING, self._guard.stop)
         transport.guard = self._guard
         # These statistics are only used by `/v2/stats`.
-        statistics = Statistics(self.member, transport, time.time_ns) if config.enable_v2 else None
-        host.observer = statistics
-        self._startup = Startup(runtime, self.peers, cluster, self.failed)
+        self._statistics = Statistics(self.member, transport, time.time_ns) if self.config.enable_v2 else None
+        host.observer = self._statistics
+        self._startup = Startup(runtime, self.peers, cluster)
+        self._shutdown.add(Stop.STARTUP_TASKS, self._startup.cancel)
         hooks = TaskHooks(on_published=self._startup.on_published, on_lease_expired=self._on_lease_expired)
-        runtime.connect(self._disk, statistics or transport, self.peers, hooks)
+        runtime.connect(self._disk, self._statistics or transport, self.peers, hooks)
+        self._shutdown.add(Stop.LEADERSHIP, self._transfer_leadership)
         self.api = runtime.api
-        self._console = (
-            Console(config, self.api, time.time_ns, self._metric_families) if config.has_console else None
-        )
-        self._statistics = statistics
-        self._audit: Audit | None = None
-        self.backup: Backup | None = None
-        self._lost_protections = list(backup_settings.lost_protections(config, self.member.state.backend))
-        for flag in self._lost_protections:
-            log.warn(backup_settings.WARNINGS[flag])
-        self._certificates = _member_certificates(config)
-        self.lock = -1
-        self.root_password = ""
-        self.is_newly_forced = False
-        self._login_check: LoginCheck | None = None
-        self._listeners: Listeners | None = None
-        self._tracing: Tracing | None = None
 
-    def _open_log_writer(self, loop: MemberLoop) -> LogWriter:
-        if self.config.unsafe_no_fsync:
-            return LogWriter(loop.call_from_thread, skips_syncs=True)
-        kernel = open_kernel_sync(loop.add_reader, self._loop.remove_reader)
-        return LogWriter(loop.call_from_thread, kernel=kernel)
-
-    @property
-    def client_urls(self) -> list[str]:
-        """URLs of the client listeners."""
-        return [] if self._listeners is None else self._listeners.urls
-
-    def attach_backup(self, backup: Backup) -> None:
-        """Enable continuous backup of the changes that the member applies. Call this before `serve`."""
-        backup.attach(self._runtime, self._platform)
-        self.backup = backup
-
-    def attach_audit(self, audit: Audit) -> None:
-        """Record requests in an audit log, which `stop` closes. Call this before `serve`."""
-        self._audit = audit
-
-    def _reopen_audit_log(self) -> None:
-        if self._audit is not None:
-            self._audit.reopen()
-
-    def _on_lease_expired(self, lease_id: int, result: Result) -> None:
-        if self._audit is not None:
-            self._audit.lease_expired(lease_id, result)
-
-    def _routes(self) -> dict[str, Handler]:
-        """Return the optional HTTP endpoints of the client port."""
+    def _create_client_port(self, tracing: Tracing | None, is_newly_forced: bool) -> None:
         routes: dict[str, Handler] = {}
         if self._statistics is not None:
             observer = None if self._audit is None else self._audit.v2
             routes |= V2Api(self.api, self._statistics, observer).routes()
+        self._console = None
+        if self.config.has_console:
+            self._console = Console(self.config, self.api, time.time_ns, self._metric_families)
+            self._shutdown.add(Stop.CONSOLE, self._console.stop)
         routes |= routes_when_off() if self._console is None else self._console.routes()
-        return routes
-
-    async def serve(self) -> None:
-        """Start the member, wait until it has published its attributes, then answer clients."""
-        if self.config.enable_distributed_tracing:
-            self._tracing = _open_tracing(self.config)
-            self._tracing.attach(self.api)
+        if tracing is not None:
+            tracing.attach(self.api)
         self._listeners = member_listeners(
             self.config,
             self.api,
             self.log,
             families=self._metric_families,
             raft_status=lambda: raft_status(self.member.node),
-            routes=self._routes(),
+            routes=routes,
             awaited_voters=self.peers.rollout.awaited_voters,
             methods=() if self.backup is None else self.backup.methods,
-            tracing=self._tracing,
+            tracing=tracing,
             observe=None if self._audit is None else self._audit.observer(self.api),
-            is_newly_forced=self.is_newly_forced,
+            is_newly_forced=is_newly_forced,
         )
+        self._shutdown.add(Stop.WATCH_EVENTS, self._send_watch_events)
+        self._shutdown.add(Stop.CLIENT_PORT, self._listeners.stop)
         self._runtime.raft_loop.on_turn_end = self._listeners.port.flush_queue.flush
         self._listeners.port.recent_pause_s = self._runtime.raft_loop.pauses.recent_s
         self._runtime.ticker.riders += [self._listeners.periodic, self.peers.transport.periodic]
-        await self._listeners.bind()
-        await self.peers.bind(self.config.listen_peer_urls)
-        if any(url.port == 0 for url in self.config.advertise_client_urls):
-            self.config.advertise_client_urls = parse_urls(self._listeners.urls)
-        await self._startup.prepare_raft()
-        if self.failed.done():
-            return
-        await self._guard.check_start(None if self.backup is None else self.backup.read_revisions)
-        self._startup.start_raft()
-        self._guard.start(self._listeners.refuse_clients)
-        await self._listeners.start_metrics()
-        for url in self._listeners.metrics_urls:
-            self.log.info("serving metrics", address=url)
-        self.log.info(
-            "now serving peer/client/metrics",
-            local_member_id=f"{self.member.member_id:x}",
-            initial_advertise_peer_urls=self.config.initial_advertise_peer_urls,
-            listen_peer_urls=self.config.listen_peer_urls,
-            advertise_client_urls=self.config.advertise_client_urls,
-            listen_client_urls=self.config.listen_client_urls,
-            listen_metrics_urls=self.config.listen_metrics_urls,
-        )
-        await self._startup.wait_until_published()
-        if not self.failed.done():
-            self._guard.confirm_joined()
-        if not self.root_password and not self.failed.done():
-            await self._unless_failed(root_user.require_login(self.member))
-        if self.config.join and not self.failed.done():
-            await self._become_voter()
-        if self.root_password and not self.failed.done():
-            await self._unless_failed(root_user.enable_authentication(self.member, self.root_password))
-        if self.failed.done():
-            return
-        if self.config.join:
-            self._login_check = LoginCheck(self.member, self.root_password)
-            self._login_check.check()
-            self._listeners.every(CHECK_INTERVAL_S, self._login_check.check)
-        await self._listeners.start()
-        if self._console is not None:
-            self._console.start(self._listeners)
-        self.log.info("ready to serve client requests")
-        self._report_client_traffic(self._listeners)
 
-    def _report_client_traffic(self, listeners: Listeners) -> None:
-        traffic = "grpc" if listeners.http_urls else "grpc+http"
-        served = [(traffic, url) for url in listeners.urls] + [("http", url) for url in listeners.http_urls]
-        for traffic, url in served:
-            is_secure = url.startswith(("https:", "unixs:"))
-            manner = "securely" if is_secure else "insecurely; this is strongly discouraged!"
-            self.log.info(
-                f"serving client traffic {manner}", traffic=traffic, address=url.partition("://")[2]
-            )
-
-    async def _become_voter(self) -> None:
-        """Wait for the promotion, unless this member is meant to stay a read replica.
-
-        Clients are answered afterwards, so that a member appears healthy only in its final role.
-        """
-        if self.member.is_learner and wants_vote(self.config):
-            await self._unless_failed(promote(self.member, self.log, self.root_password))
-        if not self.member.is_learner:
-            forget_vote(self.config)
-
-    async def _unless_failed(self, step: Coroutine[Any, Any, None]) -> None:
-        """Run a step of the start, and cancel it if the member fails."""
-        task = self._loop.create_task(step)
-        try:
-            await _first(task, self.failed)
-        finally:
-            task.cancel()
-            await asyncio.wait([task])
-        if not task.cancelled():
-            task.result()
+    def _on_lease_expired(self, lease_id: int, result: Result) -> None:
+        if self._audit is not None:
+            self._audit.lease_expired(lease_id, result)
 
     def _metric_families(self) -> Iterator[Family]:
         """Yield all metrics except the client port's."""
@@ -339,21 +405,81 @@ class Server:
             yield self._certificates.family()
         yield from process_families()
 
-    def _fail(self, error: Exception) -> None:
-        if not self.failed.done():
-            self.failed.set_result(error)
+    # The steps of the start.
 
-    # Shutdown.
+    async def _bind_ports(self) -> None:
+        await self._listeners.bind()
+        await self.peers.bind(self.config.listen_peer_urls)
+        if any(url.port == 0 for url in self.config.advertise_client_urls):
+            self.config.advertise_client_urls = parse_urls(self._listeners.urls)
 
-    @property
-    def _is_broken(self) -> bool:
-        """Whether the member has hit a fatal error and must not write to disk anymore."""
-        return self.failed.done() and not isinstance(self.failed.result(), PermanentlyRemoved)
+    async def _check_recovery(self) -> None:
+        await self._guard.check_start(None if self.backup is None else self.backup.read_revisions)
+
+    async def _start_raft(self) -> None:
+        self._startup.start_raft()
+        self._guard.start(self._listeners.refuse_clients)
+        await self._listeners.start_metrics()
+        for url in self._listeners.metrics_urls:
+            self.log.info("serving metrics", address=url)
+        self.log.info(
+            "now serving peer/client/metrics",
+            local_member_id=f"{self.member.member_id:x}",
+            initial_advertise_peer_urls=self.config.initial_advertise_peer_urls,
+            listen_peer_urls=self.config.listen_peer_urls,
+            advertise_client_urls=self.config.advertise_client_urls,
+            listen_client_urls=self.config.listen_client_urls,
+            listen_metrics_urls=self.config.listen_metrics_urls,
+        )
+
+    async def _require_login(self) -> None:
+        if not self._root_password and self.config.requests(ROOT_PASSWORD):
+            await root_user.require_login(self.member)
+
+    async def _become_voter(self) -> None:
+        """Wait for the promotion, unless this member is meant to stay a read replica.
+
+        Clients are answered afterwards, so that a member appears healthy only in its final role.
+        """
+        if not self.config.join:
+            return
+        if self.member.is_learner and wants_vote(self.config):
+            await promote(self.member, self.log, self._root_password)
+        if not self.member.is_learner:
+            forget_vote(self.config)
+
+    async def _enable_authentication(self) -> None:
+        if self._root_password:
+            await root_user.enable_authentication(self.member, self._root_password)
+
+    async def _serve_clients(self) -> None:
+        listeners = self._listeners
+        if self.config.join:
+            self._login_check = LoginCheck(self.member, self._root_password)
+            self._login_check.check()
+            listeners.every(CHECK_INTERVAL_S, self._login_check.check)
+        await listeners.start()
+        if self._console is not None:
+            self._console.start(listeners)
+        self.log.info("ready to serve client requests")
+        traffic = "grpc" if listeners.http_urls else "grpc+http"
+        served = [(traffic, url) for url in listeners.urls] + [("http", url) for url in listeners.http_urls]
+        for traffic, url in served:
+            is_secure = url.startswith(("https:", "unixs:"))
+            manner = "securely" if is_secure else "insecurely; this is strongly discouraged!"
+            self.log.info(
+                f"serving client traffic {manner}", traffic=traffic, address=url.partition("://")[2]
+            )
+
+    # The steps of the stop.
+
+    def _send_watch_events(self) -> None:
+        if not self.member.is_stopped:
+            self.member.state.hub.drain()
 
     async def _transfer_leadership(self) -> None:
-        """Transfer leadership before stopping, to spare the cluster an election timeout."""
         member = self.member
-        if not member.is_leader or self._is_broken:
+        if not member.is_leader or not self._may_write:
             return
         others = [voter for voter in member.node.conf_state.voters if voter != member.member_id]
         target = self.peers.transport.longest_connected(others)
@@ -364,232 +490,22 @@ class Server:
         if error is not None:
             self.log.warn("leadership transfer failed", error=error)
 
-    async def stop(self) -> None:
-        """Stop gracefully: reject new RPCs, finish running ones, flush, and unlock the data directory."""
-        if self._console is not None:
-            await self._console.stop()
-        if self._listeners is not None:
-            if not self.member.is_stopped:
-                self.member.state.hub.drain()  # events of acknowledged writes may still be queued
-            await self._listeners.stop()
-        await self._transfer_leadership()
-        self._startup.cancel()
-        if self.backup is not None:
-            await self.backup.stop()
-        self.member.stop()
-        await self._guard.stop()
-        await self.peers.stop()
-        if self._audit is not None:
-            await self._audit.close()
-        self._logins_pool.shutdown(wait=False, cancel_futures=True)
-        self._disk.close_kernel()
-        await self._loop.run_in_executor(None, self._disk.close)
-        self._close_files()
-        if self._tracing is not None:
-            await self._tracing.close()
+    async def _close_log_writer(self) -> None:
+        try:
+            self._disk.close_kernel()
+            await self._loop.run_in_executor(None, self._disk.close)
+        finally:
+            # After an error or a cancellation, the thread may still write to the WAL, which is closed next.
+            self._disk.close()
 
     def _close_files(self) -> None:
-        """Flush and unlock the data directory. It is also unlocked if the disk fails."""
+        """Close the WAL and flush the database. The database is also closed if the disk fails."""
         backend = self.member.state.backend
         try:
             self._runtime.storage.close()
-            if not self._is_broken:
+            if self._may_write:
                 backend.close()
         except (BackendFull, BackendCorrupt) as error:
             self.log.warn("final flush failed; the latest changes are only in the WAL", error=error)
         finally:
             backend.abandon()  # unflushed changes are replayed from the WAL
-            os.close(self.lock)
-
-
-async def start(
-    config: Config,
-    log: Logger | None = None,
-    srv: SrvResolver | None = None,
-    *,
-    root_password: str = "",
-) -> Server:
-    """Start a member on the running event loop. Return once it is serving or has failed (`Server.failed`).
-
-    Args:
-        root_password: if set, enables authentication before clients are served, unless the cluster has had it
-            before. It is also the default password for `config.join`.
-        srv: the resolver for `--discovery-srv`. The default uses the system's DNS servers.
-
-    Raises:
-        bootstrap.DataDirectoryError: the data directory cannot be used.
-        BootstrapError, ConfigError: there is no data, and the settings describe no cluster to create or join.
-        OSError: an address cannot be bound.
-    """
-    _check_settings(config, root_password)
-    log = log or Logger.from_config(config)
-    if config.enable_distributed_tracing:
-        await _open_tracing(config).close()  # a wrong setting must fail before a member is created
-        log.info("distributed tracing setup enabled")
-    if has_slow_checksums():
-        log.warn(slow_checksums_warning())
-    for warning in find_ineffective(config):
-        log.warn(warning)
-    backup = _backup(config, log)
-    bootstrap.check_data_directory(config, log)  # before the lock, which adds a file
-    lock = bootstrap.lock_data_directory(bootstrap.layout(config))
-    audit = None
-    try:
-        _prepare_files(config, log)
-        audit = _audit(config, log)  # before a join, which changes the cluster
-        has_data = bootstrap.has_data(config)
-        judge_start(config, has_data=has_data, has_password=bool(root_password))
-        local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
-        fields = config_report.settings(config, is_initialized=has_data, local_address=local_address)
-        log.info("starting an etcd server", **fields)
-        if not has_data:
-            await _check_first_start(config, log)
-        tls = _peer_tls(config, log)
-        is_newly_forced = has_data and config.force_new_cluster and await _check_force(config, log, tls)
-        find_data = backup.find_data if backup is not None and config.refuse_empty_bootstrap else None
-        if config.join:
-            server = await _join(config, log, tls, root_password, find_data)
-        else:
-            cluster = None if has_data else await _find_cluster(config, log, tls, srv, find_data)
-            server = Server(config, log, cluster, tls)
-    except BaseException:
-        os.close(lock)
-        if audit is not None:
-            await audit.close()
-        raise
-    server.lock = lock
-    if audit is not None:
-        server.attach_audit(audit)
-    server.root_password = root_password
-    server.is_newly_forced = is_newly_forced
-    try:
-        if backup is not None:
-            server.attach_backup(backup)
-        await server.serve()
-    except BaseException:
-        await server.stop()
-        raise
-    return server
-
-
-def _prepare_files(config: Config, log: Logger) -> None:
-    if config.wal_dir:
-        move_restored_log(bootstrap.layout(config), _databases_before_start(config, log), log)
-    bootstrap.make_files_private(config, log)
-
-
-def _check_settings(config: Config, root_password: str) -> None:
-    """Raise the errors that do not depend on the member's data, before its directory is created."""
-    check_system(config)
-    judge_start(config, has_data=True, has_password=bool(root_password))
-    _check_own_chains(config)
-    check_password(root_password)
-
-
-async def _check_first_start(config: Config, log: Logger) -> None:
-    """Try the settings of a member without data, and raise the error that would stop it later.
-
-    A new member stores IDs that derive from its flags, and discovery and `--join` register it elsewhere.
-    If it failed after that, a start with corrected flags would keep the old IDs and stay out of its cluster.
-    """
-    if config.force_new_cluster:
-        log.warn("--force-new-cluster has no effect without data", data_dir=str(config.data_dir))
-    where = bootstrap.layout(config)
-    with explained(where.backend):
-        bootstrap.check_no_database(where, _databases_before_start(config, log))
-    check_set_aside(config, log)
-    config.create_tokens()
-    # A generated certificate names the listen addresses and is kept, so the addresses are checked first.
-    await check_listen_urls(config)
-    urls = (*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_metrics_urls)
-    if any(url.is_secure for url in urls):
-        ServerTls(config, Logger.silent())  # the listeners log the warnings
-
-
-def _audit(config: Config, log: Logger) -> Audit | None:
-    if not config.audit_log_path:
-        return None
-    return Audit(config, log)
-
-
-async def _check_force(config: Config, log: Logger, tls: PeerTls | None) -> bool:
-    """Return whether this start may give up writes, because `--force-new-cluster` is new or removes voters.
-
-    Raises BootstrapError if a leftover flag would remove a running voter.
-    """
-    where = bootstrap.layout(config)
-    files = wal.RealFiles(unsafe_no_fsync=config.unsafe_no_fsync)
-    Fence(config, files, where.wal_dir).check()  # before the wait for the other voters
-    if not force_flag.is_repeated(config, files, where.wal_dir):
-        return True
-    with explained(where.backend):
-        stored = bootstrap.read_cluster(config, log, files, _databases_before_start(config, log))
-    await check_force(config, log, tls, stored)
-    return bool(stored.other_voters)
-
-
-def _databases_before_start(config: Config, log: Logger) -> DatabaseFiles:
-    loop = MemberLoop(asyncio.get_running_loop())
-    return DatabaseFiles(config, bootstrap.layout(config).backend, loop.call_from_thread, log)
-
-
-async def _find_cluster(
-    config: Config, log: Logger, tls: PeerTls | None, srv: SrvResolver | None, find_data: FindData | None
-) -> Cluster:
-    cluster = await find_cluster(config, log, tls, srv)
-    if find_data is not None and not config.is_joining:
-        await check_bootstrap(config, log, tls, cluster, find_data)
-    return cluster
-
-
-async def _join(
-    config: Config, log: Logger, tls: PeerTls | None, root_password: str, find_data: FindData | None
-) -> Server:
-    """Create the server for `--join`. Without data, first wait until a cluster can be joined or created."""
-    if bootstrap.has_data(config):
-        return Server(config, log, None, tls)
-    place = await find_place(config, log, tls, root_password, find_data)
-    if isinstance(place, Found):
-        judge_start(config, has_data=False, has_password=bool(root_password), has_login=False)
-    settings = config if isinstance(place, Found) else replace(config, initial_cluster_state="existing")
-    return Server(settings, log, place.cluster, tls)
-
-
-def _check_own_chains(config: Config) -> None:
-    if config.cert_file or config.client_cert_file or config.has_peer_tls:
-        check_own_chains(config, now())
-
-
-def _peer_tls(config: Config, log: Logger) -> PeerTls | None:
-    """Return the TLS settings for peer connections, or None if peer TLS is not configured."""
-    if not config.has_peer_tls:
-        return None
-    return PeerTls(config, log)
-
-
-def _member_certificates(config: Config) -> MemberCertificates | None:
-    if not (config.cert_file or config.auto_tls or config.has_peer_tls):
-        return None
-    return MemberCertificates(config)
-
-
-def _backup(config: Config, log: Logger) -> Backup | None:
-    """Return the continuous backup, or None if `--backup-url` is not set. Raises ConfigError."""
-    if not config.backup_url:
-        return None
-    return Backup(config, log)
-
-
-def _open_tracing(config: Config) -> Tracing:
-    """Set up the export of spans. Raises StartFailed if a package is missing or a setting is wrong."""
-    try:
-        return Tracing(config)
-    except ModuleNotFoundError as error:
-        raise StartFailed(missing_tracing_error()) from error
-    except Exception as error:  # OpenTelemetry's errors about its variables have no common type
-        raise StartFailed(f"cannot set up distributed tracing: {error}") from error
-
-
-async def _first(*futures: asyncio.Future[Any]) -> None:
-    """Wait until any of the futures is done."""
-    await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)

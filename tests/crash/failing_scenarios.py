@@ -51,7 +51,7 @@ VALUE: Final = b"v" * 1000
 SNAPSHOT_COUNT: Final = 8
 # Frames of the start and of the shutdown, which only the first two scenarios need to cover.
 START: Final = r"(steps:\d+:start|program:\d+:_run)\b"
-SHUTDOWN: Final = r"steps:\d+:stop\b"
+SHUTDOWN: Final = r"steps:\d+:release\b"
 
 
 def make_runs_cheap() -> None:

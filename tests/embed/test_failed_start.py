@@ -72,3 +72,60 @@ def test_metrics_port_is_taken(tmp_path):
     with taken, pytest.raises(OSError, match="in use"):
         asyncio.run(run())
     assert client_port in closed_ports
+
+
+def test_a_failed_step_of_the_stop_skips_no_later_one(tmp_path):
+    async def run():
+        with patch.object(steps.Guard, "stop", side_effect=RuntimeError("a bug")):
+            server = await embed.start(embed.Config.for_test(tmp_path), Logger.silent())
+        await server.stop()
+
+    with pytest.raises(RuntimeError, match="a bug"):
+        asyncio.run(run())
+    run_member(tmp_path, 1)
+
+
+def test_a_failure_while_the_components_are_built_closes_the_files(tmp_path):
+    with patch.object(steps, "PeerPort", side_effect=RuntimeError("a bug")), pytest.raises(RuntimeError):
+        run_member(tmp_path, 1)
+    run_member(tmp_path, 1)
+
+
+def test_a_failure_of_the_member_ends_the_step_that_waits(tmp_path):
+    error = WalError("Input/output error")
+
+    async def fail_and_wait(guard, _read_revisions):
+        guard._member.fail("failed to write", error)
+        await asyncio.Event().wait()
+
+    async def run():
+        async with asyncio.timeout(30), embed.member(embed.Config.for_test(tmp_path)) as server:
+            assert server.failed.result() is error
+            assert not asyncio.current_task().cancelling()
+
+    with patch.object(steps.Guard, "check_start", fail_and_wait):
+        asyncio.run(run())
+    run_member(tmp_path, 1)
+
+
+def test_a_member_stops_twice_and_after_a_cancelled_wait_for_its_failure(tmp_path):
+    async def run():
+        async with embed.member(embed.Config.for_test(tmp_path)) as server:
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(server.failed, 0)
+            await server.stop()
+
+    asyncio.run(run())
+    run_member(tmp_path, 1)
+
+
+def test_a_start_closes_only_the_logger_that_it_has_created(tmp_path):
+    async def run(log):
+        server = await embed.start(embed.Config.for_test(tmp_path), log)
+        await server.stop()
+
+    with patch.object(Logger, "close") as close:
+        asyncio.run(run(Logger.silent()))
+        assert not close.called
+        asyncio.run(run(None))
+        close.assert_called_once()

@@ -12,7 +12,7 @@ from etcdpy import embed
 from etcdpy.config import process
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.sources import load
-from etcdpy.lifecycle import steps
+from etcdpy.lifecycle import preparation
 from etcdpy.testing.ports import free_ports
 
 pytestmark = pytest.mark.land
@@ -39,8 +39,8 @@ def start(tmp_path, monkeypatch):
         process.run(embed.start(config, Logger.silent(), **options))
 
     monkeypatch.chdir(tmp_path)  # the path of a unix socket must be short
-    monkeypatch.setattr(steps, "find_cluster", reach_cluster)
-    monkeypatch.setattr(steps, "find_place", reach_cluster)
+    monkeypatch.setattr(preparation, "find_cluster", reach_cluster)
+    monkeypatch.setattr(preparation, "find_place", reach_cluster)
     (free,) = free_ports(1)
     with socket.create_server(("127.0.0.1", 0)) as taken:
         yield start

@@ -12,7 +12,6 @@ The public names of `etcdpy.embed`, which runs a member inside your own program.
 [The testing page](../program/testing.md) has an example.
 
 The objects in `Server.member`, `Server.backup` and `Server.peers` are internal."""
-SERVER_INTERNALS = ("attach_audit", "attach_backup", "serve")
 
 
 def parts():
@@ -21,7 +20,7 @@ def parts():
     yield "## Functions"
     for function in (embed.member, embed.start, embed.run):
         yield from describe_function(function.__name__, function)
-    yield from describe_class(embed.Server, internal=SERVER_INTERNALS)
+    yield from describe_class(embed.Server)
     yield from describe_class(embed.Logger, is_created_by_users=True, internal=("describe_gap",))
     yield from _config()
     yield "## Exceptions"

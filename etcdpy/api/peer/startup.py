@@ -3,29 +3,25 @@
 import asyncio
 import time
 from functools import partial
-from typing import Any
 
 from etcdpy.api.callbacks import result_of
-from etcdpy.api.peer.member_list_check import check_member_list
 from etcdpy.api.peer.url_check import PeerUrlCheck
 from etcdpy.server.background.corruption_check import check_before_start
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
+lazy from etcdpy.api.peer.member_list_check import check_member_list
 lazy from etcdpy.api.peer.port import PeerPort
 lazy from etcdpy.server.runtime import Runtime
 lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 
 class Startup:
-    """One start of a member, until it has published its attributes.
+    """The steps of a start that involve the peers or precede them. `lifecycle.steps` has their order.
 
     Args:
         cluster: the cluster of a new member, or None if the member has data.
-        failed: resolves when the member cannot continue, which ends the waits for its log.
     """
 
-    def __init__(
-        self, runtime: Runtime, peers: PeerPort, cluster: Cluster | None, failed: asyncio.Future[Exception]
-    ) -> None:
+    def __init__(self, runtime: Runtime, peers: PeerPort, cluster: Cluster | None) -> None:
         self._runtime = runtime
         self._member = runtime.member
         self._config = runtime.member.config
@@ -33,7 +29,6 @@ class Startup:
         self._peers = peers
         self._others = () if cluster is None else cluster.others
         self._had_data = cluster is None
-        self._failed = failed
         self._published: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._tasks: list[asyncio.Task[None]] = []
         self.url_check = PeerUrlCheck(runtime.member)
@@ -45,49 +40,7 @@ class Startup:
         if cluster is not None and is_joining:
             membership.expect(cluster.local.id, (member.id for member in cluster.members))
 
-    async def prepare_raft(self) -> None:
-        """Check the data and open the peer port."""
-        await self._maybe_defragment()
-        if self._had_data and self._config.features["InitialCorruptCheck"]:
-            await self._check_data()
-        if self._had_data and self._config.force_new_cluster:
-            await self._apply_log()
-            if self._failed.done():
-                return
-        await self._peers.start(self._others)
-
-    def start_raft(self) -> None:
-        """Start the member's timers. Call this after `prepare_raft`."""
-        self._runtime.start()
-        if self._config.initial_election_tick_advance:
-            self._tasks.append(asyncio.create_task(self._shorten_first_election()))
-        self._tasks.append(asyncio.create_task(self.url_check.run(self._published)))
-
-    def on_published(self) -> None:
-        """Record that the member's name and client URLs have been applied."""
-        if not self._published.done():
-            self._published.set_result(None)
-
-    async def wait_until_published(self) -> None:
-        """Wait until `on_published` is called, or the member fails.
-
-        Raises:
-            BootstrapError: the member has joined, but its member list differs from that of its peers.
-        """
-        await self._wait_for(self._published)
-        if self._compares_members and not self._failed.done():
-            comparison = asyncio.create_task(check_member_list(self._member, self._peers.transport.client))
-            self._tasks.append(comparison)
-            await self._wait_for(comparison)
-            if not self._failed.done():
-                comparison.result()
-
-    def cancel(self) -> None:
-        """Stop waiting for the peers, because the member stops."""
-        while self._tasks:
-            self._tasks.pop().cancel()
-
-    async def _maybe_defragment(self) -> None:
+    async def defragment(self) -> None:
         """Defragment the backend at startup if the reclaimable space reaches the configured threshold."""
         threshold_megabytes = self._config.bootstrap_defrag_threshold_megabytes
         backend = self._member.state.backend
@@ -99,19 +52,10 @@ class Startup:
         if backend.failure is not None:  # other errors leave the database unchanged
             raise backend.failure
 
-    async def _apply_log(self) -> None:
-        """Apply all committed entries before the peer port opens.
-
-        With `--force-new-cluster`, these entries remove the other members. Those members may still be
-        running, and their messages must not be accepted.
-        """
-        applied: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
-        self._member.when_caught_up(applied.set_result)
-        self._member.wakeup.wake()
-        await self._wait_for(applied)
-
-    async def _check_data(self) -> None:
-        if self._member.state.damage.is_found:
+    async def check_data(self) -> None:
+        """Compare the data with that of the peers if `InitialCorruptCheck` is on. Raises DataInconsistent."""
+        is_wanted = self._had_data and self._config.features["InitialCorruptCheck"]
+        if not is_wanted or self._member.state.damage.is_found:
             return
         self._log.info("starting initial corruption check")
         hashing = self._runtime.background.hashing
@@ -120,10 +64,47 @@ class Startup:
             raise error
         self._log.info("initial corruption checking passed; no corruption")
 
+    async def apply_forced_log(self) -> None:
+        """With `--force-new-cluster`, apply all committed entries. Call this before the peer port opens.
+
+        These entries remove the other members. Those members may still be running, and their messages must
+        not be accepted.
+        """
+        if self._had_data and self._config.force_new_cluster:
+            self._member.wakeup.wake()
+            await result_of(self._member.when_caught_up)
+
+    async def open_peer_port(self) -> None:
+        """Accept connections, and connect to the other members."""
+        await self._peers.start(self._others)
+
+    def start_raft(self) -> None:
+        """Start the member's timers. Call this after `open_peer_port`."""
+        self._runtime.start()
+        if self._config.initial_election_tick_advance:
+            self._tasks.append(asyncio.create_task(self._shorten_first_election()))
+        self._tasks.append(asyncio.create_task(self.url_check.run(self._published)))
+
+    def on_published(self) -> None:
+        """Record that the member's name and client URLs have been applied."""
+        if not self._published.done():
+            self._published.set_result(None)
+
+    async def wait_until_published(self) -> None:
+        """Wait until `on_published` is called."""
+        await asyncio.shield(self._published)  # the check of the peer URLs waits for it too
+
+    async def compare_members(self) -> None:
+        """Raise BootstrapError if the member has joined, but its peers have another member list."""
+        if self._compares_members:
+            await check_member_list(self._member, self._peers.transport.client)
+
+    def cancel(self) -> None:
+        """Stop waiting for the peers, because the member stops."""
+        while self._tasks:
+            self._tasks.pop().cancel()
+
     async def _shorten_first_election(self) -> None:
         """Fast-forward the election timer once the peers are connected, to speed up the first election."""
         if not self._member.node.is_alone and await self._peers.wait_for_peers():
             self._member.run(self._runtime.skip_ticks)
-
-    async def _wait_for(self, future: asyncio.Future[Any]) -> None:
-        await asyncio.wait([future, self._failed], return_when=asyncio.FIRST_COMPLETED)

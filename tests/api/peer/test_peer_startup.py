@@ -29,21 +29,18 @@ def steps_of(monkeypatch):
 
         return take
 
-    async def run(
-        cluster=None, own=STARTED, is_learner=False, is_damaged=False, has_failed=False, **settings
-    ):
+    async def run(cluster=None, own=STARTED, is_learner=False, is_damaged=False, **settings):
         member = Mock(config=Config(**settings), is_learner=is_learner, when_caught_up=step("apply"))
         member.state.membership = Mock(get=lambda _: own, expect=step("expect"))
         member.state.damage.is_found = is_damaged
         member.state.backend.failure = None
-        failed = asyncio.get_running_loop().create_future()
-        if has_failed:
-            failed.set_result(OSError())
         peers = Mock(start=AsyncMock(side_effect=step("open")))
-        start = startup.Startup(Mock(member=member), peers, cluster, failed)
-        await start.prepare_raft()
-        start.on_published()
-        await start.wait_until_published()
+        start = startup.Startup(Mock(member=member), peers, cluster)
+        await start.defragment()
+        await start.check_data()
+        await start.apply_forced_log()
+        await start.open_peer_port()
+        await start.compare_members()
 
     def steps_of(**conditions):
         asyncio.run(run(**conditions))
@@ -74,7 +71,6 @@ CHECKS = {"bootstrap_defrag_threshold_megabytes": 1, "feature_gates": "InitialCo
         ({**CHECKS, "is_damaged": True}, "open"),
         ({"force_new_cluster": True}, "apply open"),
         ({"force_new_cluster": True, "cluster": CLUSTER}, "open"),
-        ({"force_new_cluster": True, "has_failed": True}, "apply"),
     ],
 )
 def test_the_steps_depend_on_the_members_past_and_its_settings(steps_of, conditions, steps):

@@ -53,7 +53,9 @@ def test_a_plain_start_loads_only_the_modules_that_it_needs(tmp_path: Path) -> N
 BEFORE_SERVING = {
     "etcdpy.commands.cli": "",
     "etcdpy.embed": "",
+    "etcdpy.lifecycle.preparation": "",
     "etcdpy.lifecycle.steps": "",
+    "etcdpy.api.peer.startup": "etcdpy.api.peer.member_list_check",
     "etcdpy.config.sources": "etcdpy.config.file",
     "etcdpy.api.peer.initial_cluster": "",
     "etcdpy.api.rpc.port.listeners": "etcdpy.api.rpc.port.tls",

@@ -95,7 +95,7 @@ def served_open(monkeypatch):
     """Record, for each client port that opens, whether its member lacks authentication at that moment."""
     seen = []
     start = Listeners.start
-    serve = embed.Server.serve
+    serve = embed.Server._serve
     servers = {}
 
     async def note_server(server):
@@ -106,7 +106,7 @@ def served_open(monkeypatch):
         seen.append(not servers[asyncio.current_task()].member.state.auth.is_enabled)
         await start(listeners)
 
-    monkeypatch.setattr(embed.Server, "serve", note_server)
+    monkeypatch.setattr(embed.Server, "_serve", note_server)
     monkeypatch.setattr(Listeners, "start", note_port)
     return seen
 
