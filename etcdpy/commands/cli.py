@@ -47,8 +47,7 @@ lazy from etcdpy.commands.proxy import gateway, grpc_proxy
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.foundation.memory import save_address_space
 lazy from etcdpy.server.process.exception_handler import capture_python_logs
-lazy from etcdpy.server.startup.bootstrap import has_data
-lazy from etcdpy.server.startup.restored_log import has_restored_log
+lazy from etcdpy.server.startup.bootstrap import has_data, has_restored_log
 
 EXIT_OK = 0
 EXIT_BAD_SETTINGS = 1

@@ -33,7 +33,7 @@ from etcdpy.net.tls.setups import client_port_setup, peer_setups
 from etcdpy.net.tls.verifier import check_allowed
 from etcdpy.server.report import backup_settings
 from etcdpy.server.startup import bootstrap, force_flag, peer_url
-from etcdpy.server.startup.restored_log import has_restored_log
+from etcdpy.server.startup.bootstrap import has_restored_log
 from etcdpy.state.cluster.bootstrap import (
     BootstrapError,
     check_advertised_urls,

@@ -9,22 +9,29 @@ from collections.abc import Callable
 
 from etcdpy.config import process
 from etcdpy.config.logs.logger import Logger, error_text
+from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.advice import REPLACE
 from etcdpy.foundation.memory import free_large_buffers_at_once, save_address_space
 from etcdpy.foundation.systems.limits import raise_descriptor_limit
 from etcdpy.foundation.systems.signals import on_hangup
 from etcdpy.lifecycle.preparation import StartError
 from etcdpy.lifecycle.steps import Server, start
+from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server.base.errors import PermanentlyRemoved
+from etcdpy.server.base.extension import CorruptExtension
 from etcdpy.server.process import heap
 from etcdpy.server.process.descriptors import RESERVED_DESCRIPTORS, descriptors_max
 from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.server.process.late_modules import keep_late_modules
 from etcdpy.server.startup import bootstrap
 from etcdpy.server.startup.crash_note import CrashNote, may_be_damage
-from etcdpy.server.startup.start_error import start_error_text
-from etcdpy.storage.backend import BackendError
+from etcdpy.state.auth.errors import CorruptAuth
+from etcdpy.state.cluster.membership import CorruptMembership
+from etcdpy.storage.backend import BackendCorrupt, BackendError
 from etcdpy.storage.wal import WalError
 lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.deployment import Deployment, before_host_steps, own_deployment, split_sentences
+lazy from etcdpy.server.startup.advice import with_archive, with_database_reminder, with_way_out
 
 type _OnReady = Callable[[Server], None] | None
 
@@ -37,6 +44,8 @@ GC_THRESHOLDS = (20_000, 0, 120)
 # Exit status after a disk failure or an internal error.
 EXIT_FAILURE = 1
 EXIT_REMOVED = 0
+# The startup errors that are caused by damaged data, so that every later start fails too.
+_DAMAGED_DATA = (BackendCorrupt, MalformedMessage, CorruptMembership, CorruptExtension, CorruptAuth)
 
 
 def run(
@@ -148,3 +157,29 @@ async def _close(server: Server) -> bool:
         return False
     log.info("closed etcd server", **identity)
     return True
+
+
+def start_error_text(error: Exception, config: Config) -> str:
+    """Complete the error of a failed start with the advice that fits this member."""
+    text = error_text(error)
+    if isinstance(error, ConfigError) and error.hint:
+        text += f"; {error.hint}"
+    if isinstance(error, _DAMAGED_DATA):
+        text = with_way_out(text, config.data_dir, config.wal_dir)
+    text = with_database_reminder(with_archive(text, config.backup_url), bootstrap.layout(config).backend)
+    deployment = own_deployment()
+    return text if deployment is None else _with_steps_of(deployment, text, config.name)
+
+
+def _with_steps_of(deployment: Deployment, text: str, member: str) -> str:
+    """Replace the advice to run `etcdpyutl recover` or to move the data, which works only on a host."""
+    if "etcdpyutl recover" not in text and REPLACE not in text:
+        return text
+    cause, *others = split_sentences(text)
+    steps = (
+        "If the other members have a quorum, replace this one, which deletes its data: "
+        f"`{deployment.replace}`. Otherwise recover the cluster: `{deployment.recover}`"
+    )
+    if "--go-back" in text:
+        steps += f". To undo a recovery, run `{deployment.go_back}`"
+    return " ".join([cause, *before_host_steps(others), deployment.named(steps, member)])

@@ -9,5 +9,4 @@ force_flag          detects a `--force-new-cluster` that was left in the setting
 force_new_cluster   the log entries for `--force-new-cluster`
 peer_url            detects an `--initial-advertise-peer-urls` that differs from the stored URLs
 restored_log        moves the log of a restore into `--wal-dir`
-start_error         adds the advice to the error of a failed start
 """

@@ -501,6 +501,11 @@ def has_data(config: Config) -> bool:
     return wal.exists(layout(config).wal_dir)
 
 
+def has_restored_log(config: Config) -> bool:
+    """Return whether the data directory has a log that the start may move to `--wal-dir`."""
+    return config.wal_dir is not None and is_present(config.data_dir / "member" / "wal" / ORIGIN_NAME)
+
+
 def _open_backend_at(databases: Databases, snapshot_index: int, identity: Identity, where: Layout) -> Backend:
     """Open the database. If it is older than the Raft snapshot, install the received database first."""
     try:

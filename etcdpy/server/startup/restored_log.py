@@ -22,13 +22,7 @@ from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError
 from etcdpy.storage.backend.errors import explained
 lazy from etcdpy.config.logs.logger import Logger
-lazy from etcdpy.config.settings import Config
 lazy from etcdpy.server.startup.databases import DatabaseFiles
-
-
-def has_restored_log(config: Config) -> bool:
-    """Return whether the data directory has a log that the start may move to `--wal-dir`."""
-    return config.wal_dir is not None and is_present(config.data_dir / "member" / "wal" / ORIGIN_NAME)
 
 
 def move_restored_log(where: Layout, databases: DatabaseFiles, log: Logger) -> None:

@@ -15,6 +15,7 @@ from etcdpy.commands.ctl.printed_commands import ctl_command
 from etcdpy.config.settings import Config
 from etcdpy.foundation.advice import fit_to_place
 from etcdpy.foundation.deployment import find_deployment
+from etcdpy.lifecycle.program import start_error_text
 from etcdpy.operations.backup.archiver.report import Reporter
 from etcdpy.operations.doctor.causes import FailureCause
 from etcdpy.operations.doctor.observations import Backup, Hash, Integrity
@@ -24,7 +25,6 @@ from etcdpy.server.repair import obstacles
 from etcdpy.server.repair.damage_guard import HALTED
 from etcdpy.server.repair.repair import Repair
 from etcdpy.server.startup.advice import way_out
-from etcdpy.server.startup.start_error import start_error_text
 from tests.operations.doctor.reports import MB, NOW, member, report, silent
 from tests.operations.doctor.stage import PATIENT
 from tests.support.console import PASSWORD, enable_auth
