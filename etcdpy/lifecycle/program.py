@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable
+from typing import Any
 
 from etcdpy.config import process
 from etcdpy.config.logs.logger import Logger, error_text
@@ -100,7 +101,7 @@ async def _run(
         crash_note.arm()
     # The first member of a new cluster waits here for its peers, so a signal must be able to end the wait.
     starting = loop.create_task(start(config, log, root_password=root_password))
-    await asyncio.wait([signalled, starting], return_when=asyncio.FIRST_COMPLETED)
+    await _first(signalled, starting)
     if not starting.done():
         starting.cancel()
         await asyncio.wait([starting])
@@ -124,7 +125,7 @@ async def _run(
         process.notify_init(log)
         if on_ready is not None:
             on_ready(server)
-    await asyncio.wait([signalled, server.failed], return_when=asyncio.FIRST_COMPLETED)
+    await _first(signalled, server.failed)
     if server.failed.done():
         faults.exit_if_out_of_memory()
         log.warn("server error", error=server.failed.result())
@@ -137,6 +138,11 @@ async def _run(
         on_failure(error_text(server.failed.result()))
         return _exit_status(server.failed.result())
     return signalled.result() if is_closed else EXIT_FAILURE
+
+
+async def _first(*futures: asyncio.Future[Any]) -> None:
+    """Wait until any of the futures is done."""
+    await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
 
 
 async def _close(server: Server) -> bool:

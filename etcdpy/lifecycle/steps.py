@@ -81,10 +81,10 @@ class Stop(IntEnum):
     WATCH_EVENTS = auto()  # events of acknowledged writes may still be queued; send them
     CLIENT_PORT = auto()  # reject new RPCs, and let the running ones finish
     LEADERSHIP = auto()  # transfer it, to spare the cluster an election timeout
-    STARTUP_TASKS = auto()  # they may still wait for peers
+    STARTUP_TASKS = auto()  # cancel the background tasks of the start that still wait for peers
     BACKUP = auto()  # upload the last changes, which needs a running member
     MEMBER = auto()  # stop Raft, and fail the pending requests
-    FENCING = auto()  # cancel its requests to peers
+    FENCING = auto()  # stop asking the peers whether a recovery has replaced this cluster
     PEER_PORT = auto()
     AUDIT_LOG = auto()  # after the member, so that it has the outcome of each request
     LOGIN_THREADS = auto()
@@ -244,10 +244,10 @@ class Server:
             startup.open_peer_port,
             self._check_recovery,  # a recovered member must not compete with the cluster that it replaces
             self._start_raft,  # the metrics are served from here on, also without a quorum
-            startup.wait_until_published,  # needs a quorum
-            startup.compare_members,  # after a join
-            self._guard.confirm_joined,  # removes the mark of --set-aside
-            self._require_login,  # without a root password
+            startup.wait_until_published,  # waits for a quorum to commit this member's name and URLs
+            startup.compare_members,  # after a join, the peers must have the same member list
+            self._guard.confirm_joined,  # removes the marker file that `recover --set-aside` has left
+            self._require_login,  # refuse to serve an open store if the settings ask for a login
             self._become_voter,  # with --join
             self._enable_authentication,  # with a root password
             self._serve_clients,  # last, so that no client sees a store that is still open to all

@@ -31,7 +31,7 @@ Files:
     calls                     requests for versions, hashes and free space
     leader_requests           requests to the leader, queued, batched and retried by `forwarded_calls`
     initial_cluster           finds the cluster on first start, using `discovery` or `srv_discovery` if needed
-    startup                   checks the data, opens the port and starts Raft
+    startup                   the steps of a start that check the data, open the port and start Raft
     rollout                   decides when a rolling restart may go on after this member's start
     addresses                 compares and probes the peer URLs of another cluster
     url_check                 warns if the peer URL flag differs from the stored URLs
