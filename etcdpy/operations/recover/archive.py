@@ -19,7 +19,7 @@ from etcdpy.operations.offline.new_member import data_of
 from etcdpy.operations.offline.replay_outcome import backup_notes, describe_replay
 from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
 from etcdpy.operations.recover.decision import are_related, covers
-from etcdpy.operations.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.operations.recover.facts import Facts, Fingerprint, SourceKind
 from etcdpy.operations.recover.losses import describe_losses, describe_unknown
 from etcdpy.operations.recover.old_members import OldMembers
 from etcdpy.operations.recover.source import Loaded, MemberSource, Source
@@ -81,7 +81,7 @@ class ArchiveSource(Source):
         self.timeline_revision = timeline.highest_revision()
         self.facts = Facts(
             name,
-            Kind.ARCHIVE,
+            SourceKind.ARCHIVE,
             revision=None if end is None else end.revision,
             cluster_id=timeline.timeline.cluster_id,
             timeline=timeline.id,

@@ -11,7 +11,7 @@ from typing import IO
 from etcdpy.operations.backup.applying import Replayer
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.offline.new_member import alarm_warnings, data_of
-from etcdpy.operations.recover.facts import Kind
+from etcdpy.operations.recover.facts import SourceKind
 from etcdpy.operations.recover.source import Loaded
 from etcdpy.operations.salvage.report import Result, SalvageReport, write_json
 from etcdpy.storage.backend import Bucket
@@ -55,5 +55,5 @@ def continued(base: Source, log: Source, scratch_dir: Path, shared_index: int = 
                 write_json(output, report, Result(Path(log.options.text("data-dir")), keys, revision))
 
         with data_of(backend, base.backup_notes() or log.backup_notes()) as data:
-            v2_rows = log.v2_rows() if base.facts.kind is Kind.SNAPSHOT else data.v2_rows
+            v2_rows = log.v2_rows() if base.facts.kind is SourceKind.SNAPSHOT else data.v2_rows
             yield Loaded(replace(data, v2_rows=v2_rows), store.revision, describe)

@@ -18,7 +18,7 @@ from enum import StrEnum
 from itertools import permutations
 
 from etcdpy.operations.fencing.rule import is_read
-from etcdpy.operations.recover.facts import Kind
+from etcdpy.operations.recover.facts import SourceKind
 lazy from etcdpy.operations.fencing.records import Record
 lazy from etcdpy.operations.recover.facts import Facts, Fingerprint
 
@@ -89,7 +89,7 @@ def decide(sources: Sequence[Facts]) -> Decision:
     if len(used) == 1:
         reason = "it is the only source" if len(sources) == 1 else "no other source has data"
         return Decision(Code.ONLY_SOURCE, reason, used[0].name)
-    logs = [source for source in used if source.kind is not Kind.SNAPSHOT]
+    logs = [source for source in used if source.kind is not SourceKind.SNAPSHOT]
     if not logs:
         reason = "snapshots have no log, so nothing shows that one continues another"
         return Decision(Code.SNAPSHOT, reason, recommended=_recommend(_highest(used), used))
@@ -113,7 +113,7 @@ def decide(sources: Sequence[Facts]) -> Decision:
             return _confirm(damaged, used, *max(bases, key=lambda found: found[1]))
     name = complete[0].name
     reason = f"{name} has the newest log but is damaged, so another source may have keys that it has lost"
-    recommended = _recommend(complete[0], used) if complete[0].kind is Kind.DIRECTORY else None
+    recommended = _recommend(complete[0], used) if complete[0].kind is SourceKind.DIRECTORY else None
     return Decision(Code.DAMAGED, reason, recommended=recommended)
 
 
@@ -138,7 +138,7 @@ def belong_together(own: Facts, other: Facts) -> bool:
     Logs can be compared entry by entry, but a snapshot has no cluster id and no log. So it needs weaker
     evidence: the two sources share a member, and the one with the higher revision is not behind in the log.
     """
-    if Kind.SNAPSHOT not in (own.kind, other.kind):
+    if SourceKind.SNAPSHOT not in (own.kind, other.kind):
         return are_related(own, other)
     if (own.members | {own.member_id}).isdisjoint((other.members | {other.member_id}) - {0}):
         return False
@@ -167,7 +167,7 @@ def _continuation(base: Facts, damaged: Facts) -> int:
     """Return the index after which the log of a damaged source continues an intact one, or 0."""
     if base.damage or base.is_described or not damaged.unbroken_from:
         return 0
-    if base.kind is Kind.SNAPSHOT:
+    if base.kind is SourceKind.SNAPSHOT:
         index = base.committed if damaged.name in base.continued_by else 0
     else:
         pair = _compare(damaged, base)
@@ -183,20 +183,20 @@ def _confirm(best: Facts, sources: Sequence[Facts], base: Facts | None = None, i
     other = _highest(sources)
     if other.revision is not None and other.revision > revision_max:
         return Decision(
-            Code.SNAPSHOT if other.kind is Kind.SNAPSHOT else Code.OTHER_WRITES,
+            Code.SNAPSHOT if other.kind is SourceKind.SNAPSHOT else Code.OTHER_WRITES,
             f"{other.name} has a higher revision than {best.name}, which has the newest log. "
             "It has later writes, or is from another cluster",
             recommended=_recommend(other, sources),
         )
     stored_revision = best.revision or (0 if base is None else base.revision or 0)
     for snapshot in sources:
-        if snapshot.kind is Kind.SNAPSHOT and _diverges(snapshot, best, stored_revision):
+        if snapshot.kind is SourceKind.SNAPSHOT and _diverges(snapshot, best, stored_revision):
             reason = (
                 f"{snapshot.name} has committed entries that {best.name}, which has the newest log, lacks"
             )
             return Decision(Code.SNAPSHOT, reason)
     reason = "no other log has an acknowledged write that it lacks"
-    if any(source.kind is Kind.SNAPSHOT for source in sources):
+    if any(source.kind is SourceKind.SNAPSHOT for source in sources):
         reason += ", and no snapshot is known to have a higher revision"
     if base is None:
         return Decision(Code.NEWEST, reason, best.name)
@@ -237,7 +237,7 @@ def _highest(sources: Sequence[Facts]) -> Facts:
 def _rank(source: Facts) -> tuple[int, int, bool]:
     # On a tie, prefer a directory. It is checked for damage before it is chosen, whereas damage in an archive
     # may appear only during its restore.
-    return source.last_term, source.last_index, source.kind is Kind.DIRECTORY
+    return source.last_term, source.last_index, source.kind is SourceKind.DIRECTORY
 
 
 def _compare(own: Facts, other: Facts) -> _Pair:
@@ -281,7 +281,7 @@ def is_same_entry(first: Fingerprint, second: Fingerprint) -> bool | None:
 
 def _excludes(own: Facts, other: Facts) -> bool:
     """Return whether both are directories, and the first does not list the member of the second."""
-    return own.kind is other.kind is Kind.DIRECTORY and other.member_id not in own.members
+    return own.kind is other.kind is SourceKind.DIRECTORY and other.member_id not in own.members
 
 
 def _contradiction(pair: _Pair) -> Decision | None:

@@ -17,7 +17,7 @@ from etcdpy.foundation.paths import is_file
 from etcdpy.operations.backup.archiver.notes import Place
 from etcdpy.operations.fencing import codec
 from etcdpy.operations.invocation.errors import CommandError
-from etcdpy.operations.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.operations.recover.facts import Facts, Fingerprint, SourceKind
 from etcdpy.operations.recover.old_members import OldMembers
 from etcdpy.operations.recover.replaced import OldData
 from etcdpy.operations.recover.source import MemberSource
@@ -84,7 +84,7 @@ class DescriptionSource(MemberSource):
             copy: _decode_data(data, f"{copy} of {name}") for copy, data in content["copies"].items()
         }
         self.data = None if content["data"] is None else _decode_data(content["data"], name, self.in_use)
-        data = self.data or OldData(Facts(name, Kind.DIRECTORY, 1, is_unused=True), OldMembers())
+        data = self.data or OldData(Facts(name, SourceKind.DIRECTORY, 1, is_unused=True), OldMembers())
         self._old_members = data.members
         self.record = data.record
         self.has_written = data.has_written
@@ -189,7 +189,7 @@ def _decode_data(content: Mapping[str, Any], name: str, in_use: bool = False) ->
     values.setdefault("has_login", True)  # 0.11.0 does not tell, and a wrong "no" would open the cluster
     values |= {field: frozenset(values[field]) for field in _SETS}
     entries = {index: Fingerprint(*entry) for index, *entry in values["entries"]}
-    facts = replace(Facts(**values), name=name, kind=Kind.DIRECTORY, entries=entries)
+    facts = replace(Facts(**values), name=name, kind=SourceKind.DIRECTORY, entries=entries)
     peer_urls = {member_id: tuple(urls) for member_id, urls in content["peer_urls"]}
     record = None if content["record"] is None else codec.decode_record(content["record"])
     return OldData(

@@ -27,7 +27,7 @@ from etcdpy.operations.offline.new_member import inherited_backup_notes
 from etcdpy.operations.offline.stopped_member import read_member_quickly, replay_membership
 from etcdpy.operations.recover import member_log
 from etcdpy.operations.recover.continuation import continued
-from etcdpy.operations.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.operations.recover.facts import Facts, Fingerprint, SourceKind
 from etcdpy.operations.recover.source import Loaded, MemberSource
 from etcdpy.operations.root_user import read_switch
 from etcdpy.operations.salvage.log import Log
@@ -129,7 +129,7 @@ class DirectorySource(MemberSource):
         entries = self._merge(tail, head)
         facts = Facts(
             name,
-            Kind.DIRECTORY,
+            SourceKind.DIRECTORY,
             head.revision,
             cluster_id=cluster_id,
             history_id=_read_history_id(layout, tail.snapshot_index),

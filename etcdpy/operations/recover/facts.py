@@ -24,8 +24,8 @@ _KEY_WRITES: Final = ("put", "delete_range", "txn")
 _CLUSTER_NOTES: Final = ("cluster_member_attr_set", "cluster_version_set")
 
 
-class Kind(StrEnum):
-    """The kinds of sources."""
+class SourceKind(StrEnum):
+    """Where the data of a source is stored. A description counts as a directory."""
 
     DIRECTORY = "directory"
     ARCHIVE = "archive"
@@ -97,7 +97,7 @@ class Facts:
     """
 
     name: str
-    kind: Kind
+    kind: SourceKind
     revision: int | None = None
     pending_writes: int = 0
     cluster_id: int = 0

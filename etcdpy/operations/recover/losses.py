@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
 from etcdpy.operations.recover.decision import Code, belong_together, covers, is_superseded, shared_index
-from etcdpy.operations.recover.facts import Kind
+from etcdpy.operations.recover.facts import SourceKind
 lazy from etcdpy.operations.fencing.records import Record
 lazy from etcdpy.operations.recover.decision import Decision
 lazy from etcdpy.operations.recover.facts import Facts
@@ -37,7 +37,7 @@ def count_left_out(result: Result, other: Facts) -> int | None:
         return None
     if other.name == chosen.name:
         return 0
-    if other.kind is Kind.SNAPSHOT:
+    if other.kind is SourceKind.SNAPSHOT:
         return 0 if _is_older(other, chosen, record) else None
     is_covered = other.name in listed and decision.code is not Code.REQUESTED
     if is_covered or (record is not None and is_superseded(other, chosen, record)):
@@ -47,7 +47,7 @@ def count_left_out(result: Result, other: Facts) -> int | None:
 
 def _is_older(snapshot: Facts, chosen: Facts, record: Record | None) -> bool:
     """Return whether the choice has passed a snapshot's revision by writes, and not by a recovery's bump."""
-    if chosen.kind is Kind.DIRECTORY and not belong_together(chosen, snapshot):
+    if chosen.kind is SourceKind.DIRECTORY and not belong_together(chosen, snapshot):
         revision = record.revision if record is not None and snapshot.members <= record.member_ids else 0
         return 0 <= revision - snapshot.revision_max < REVISION_MARGIN // 2
     # Two restores of one snapshot can begin close to each other. But each write needs an entry.
@@ -64,7 +64,7 @@ def _count_missing(chosen: Facts, other: Facts) -> int | None:
         return writes if other.revision is not None and other.revision_max <= writes + 1 else None
     if covers(chosen, other):
         return None if is_ahead else 0
-    index = 0 if chosen.kind is Kind.SNAPSHOT else shared_index(chosen, other)
+    index = 0 if chosen.kind is SourceKind.SNAPSHOT else shared_index(chosen, other)
     return (other.writes_after(index) or None) if index else None
 
 
@@ -93,7 +93,7 @@ def describe_unknown(other: Facts) -> str:
 def _describe_loss(chosen: Facts, other: Facts) -> str:
     if not belong_together(chosen, other):
         return f"all writes of {other.name}, which may be from another cluster"
-    has_logs = Kind.SNAPSHOT not in (chosen.kind, other.kind)
+    has_logs = SourceKind.SNAPSHOT not in (chosen.kind, other.kind)
     if has_logs and covers(chosen, other) and other.revision_max <= chosen.revision_max:
         return ""
     if has_logs and (index := shared_index(chosen, other)) and (writes := other.writes_after(index)):

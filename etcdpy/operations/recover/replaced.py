@@ -20,7 +20,7 @@ from etcdpy.operations.offline.lock import lock_for_reading
 from etcdpy.operations.recover import member_log
 from etcdpy.operations.recover.directory import DirectorySource, is_copy
 from etcdpy.operations.recover.exchange import earlier_copies, find_own_data
-from etcdpy.operations.recover.facts import Facts, Kind
+from etcdpy.operations.recover.facts import Facts, SourceKind
 from etcdpy.operations.recover.old_members import OldMembers
 from etcdpy.operations.recover.snapshot import SnapshotSource
 from etcdpy.state.mvcc import CorruptStore
@@ -174,7 +174,7 @@ def summarize(source: DirectorySource) -> OldData:
 def read_copy(layout: Layout, options: Options) -> OldData:
     """Return what can be read of data that no member uses."""
     name = str(layout.data_dir)
-    data = OldData(Facts(name, Kind.DIRECTORY), OldMembers())
+    data = OldData(Facts(name, SourceKind.DIRECTORY), OldMembers())
     with _skipping_damage(layout), ExitStack() as stack:
         if is_bbolt(layout.backend):
             data = _read_etcd(layout, options)
@@ -199,7 +199,7 @@ def _skipping_damage(layout: Layout) -> Iterator[None]:
 def _read_etcd(layout: Layout, options: Options) -> OldData:
     members = OldMembers()
     member = None
-    facts = Facts(str(layout.data_dir), Kind.DIRECTORY)
+    facts = Facts(str(layout.data_dir), SourceKind.DIRECTORY)
     with _skipping_damage(layout):
         tail = member_log.read_intact_tail(layout)
         members = tail.old_members

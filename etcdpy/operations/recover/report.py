@@ -13,7 +13,7 @@ from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.recover.decision import Code
-from etcdpy.operations.recover.facts import Kind
+from etcdpy.operations.recover.facts import SourceKind
 from etcdpy.operations.recover.way_back import describe
 from etcdpy.server.startup.unfinished_recovery import in_place_command
 lazy from etcdpy.operations.backup.catalog import TimelineCatalog
@@ -405,7 +405,7 @@ def _last_digest(source: Facts) -> str:
 def _source_line(source: Facts) -> str:
     """Return a line that does not depend on the other sources, so that machines can be compared."""
     parts = [f"{_condition(source)} {source.kind}" + " (described)" * source.is_described]
-    if source.kind is not Kind.SNAPSHOT:
+    if source.kind is not SourceKind.SNAPSHOT:
         history = f"history {source.history_id:x}" if source.history_id else "history unknown"
         parts += [
             f"timeline {source.timeline}" if source.timeline else history,
@@ -433,7 +433,7 @@ def _source_fields(source: Facts) -> dict[str, object]:
         "revision": source.revision,
         "revision_max": None if source.revision is None else source.revision_max,
     }
-    if source.kind is not Kind.SNAPSHOT:
+    if source.kind is not SourceKind.SNAPSHOT:
         fields |= {
             "cluster_id": f"{source.cluster_id:x}" if source.cluster_id else None,
             "history_id": f"{source.history_id:x}" if source.history_id else None,

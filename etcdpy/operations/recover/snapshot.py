@@ -17,7 +17,7 @@ from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.offline.backup_file import open_backup
 from etcdpy.operations.offline.database import Position, write_database
 from etcdpy.operations.offline.new_member import MemberData, alarm_warnings
-from etcdpy.operations.recover.facts import COMPARED_ENTRIES, Facts, Fingerprint, Kind
+from etcdpy.operations.recover.facts import COMPARED_ENTRIES, Facts, Fingerprint, SourceKind
 from etcdpy.operations.recover.old_members import OldMembers
 from etcdpy.operations.recover.source import Loaded, Source
 from etcdpy.operations.salvage.log import operations_of
@@ -67,7 +67,7 @@ class SnapshotSource(Source):
         revision = max(self._last_record, main_of(meta.get(SCHEDULED, b"")), 1)
         self.facts = Facts(
             name,
-            Kind.SNAPSHOT,
+            SourceKind.SNAPSHOT,
             revision,
             members=frozenset(self._members.peer_urls),
             entries={index: Fingerprint(self._position.term)} if self._position.term else {},

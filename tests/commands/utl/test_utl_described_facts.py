@@ -9,7 +9,7 @@ import pytest
 
 from etcdpy.operations.backup.archiver.notes import Place
 from etcdpy.operations.offline.data_directory import resolve_layout
-from etcdpy.operations.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.operations.recover.facts import Facts, Fingerprint, SourceKind
 from tests.commands.utl.outages import describe
 from tests.commands.utl.stopped_source import (  # noqa: F401 - two are fixtures
     add_raft_snapshot,
@@ -49,7 +49,7 @@ def test_a_description_names_the_timeline_of_its_member(utl, data):
 def test_a_member_without_data_is_described_as_unused(utl):
     (utl.directory / "empty").mkdir()
     facts = described_facts(utl, utl.directory / "empty")
-    assert facts == Facts("data.json", Kind.DIRECTORY, revision=1, is_described=True, is_unused=True)
+    assert facts == Facts("data.json", SourceKind.DIRECTORY, revision=1, is_described=True, is_unused=True)
 
 
 def test_the_data_of_etcd_is_described_with_its_ids_and_an_unknown_end(stopped, utl, data):

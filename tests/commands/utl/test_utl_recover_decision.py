@@ -7,7 +7,7 @@ import pytest
 
 from etcdpy.operations.fencing.records import Record
 from etcdpy.operations.recover.decision import Code, Decision, covers, decide, is_superseded
-from etcdpy.operations.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.operations.recover.facts import Facts, Fingerprint, SourceKind
 from etcdpy.operations.recover.losses import Result, count_left_out, describe_losses
 
 
@@ -27,15 +27,17 @@ def log(text, **facts):
             entries[index] = Fingerprint(int(word[0]), data, data, data.isalpha(), is_write, data == "!")
     usual = {"revision": 10, "cluster_id": 1, "history_id": 7, "member_id": 1, "members": frozenset({1, 2})}
     committed = len(text.partition("|")[0].split())
-    return Facts("", Kind.DIRECTORY, entries=entries, committed=committed, **usual | facts)
+    return Facts("", SourceKind.DIRECTORY, entries=entries, committed=committed, **usual | facts)
 
 
 def archive(text, **facts):
-    return replace(log(text, history_id=0, member_id=0, members=frozenset(), **facts), kind=Kind.ARCHIVE)
+    return replace(
+        log(text, history_id=0, member_id=0, members=frozenset(), **facts), kind=SourceKind.ARCHIVE
+    )
 
 
 def snapshot(revision, position=""):
-    return replace(log(position, revision=revision), kind=Kind.SNAPSHOT)
+    return replace(log(position, revision=revision), kind=SourceKind.SNAPSHOT)
 
 
 FORCED = {"member_id": 2, "members": frozenset({2})}
@@ -183,14 +185,14 @@ def test_a_recovery_supersedes_only_a_source_that_it_has_kept_whole():
 
 @pytest.mark.parametrize("history_id", [0, 8])
 def test_a_recovery_from_an_archive_does_not_supersede_an_empty_bootstrap(history_id):
-    archive = replace(log("2a 2b 2c |", history_id=0), kind=Kind.ARCHIVE)
+    archive = replace(log("2a 2b 2c |", history_id=0), kind=SourceKind.ARCHIVE)
     empty = log("2x |", history_id=history_id, revision=2)
     empty = replace(empty, entries={1: empty.entries[1]._replace(write_id=5)})
     assert not is_superseded(empty, log("2d", cluster_id=2), record_of(archive))
 
 
 CHOSEN = log("2a 2b 2c |")
-SNAPSHOT = replace(log("2 |", revision=5), kind=Kind.SNAPSHOT)
+SNAPSHOT = replace(log("2 |", revision=5), kind=SourceKind.SNAPSHOT)
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.operations.recover import recovery
 from etcdpy.operations.recover.archive import ArchiveSource
-from etcdpy.operations.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.operations.recover.facts import Facts, Fingerprint, SourceKind
 from etcdpy.operations.recover.member_log import fingerprints, read_committed
 from etcdpy.proto import raft_pb2
 from etcdpy.proto.etcdserver_pb2 import Request
@@ -141,7 +141,7 @@ def test_facts_of_an_intact_directory(stopped, utl, data):
     assert list(facts.entries) == list(range(1, stopped.last.Index + 4))
     assert facts == Facts(
         "data",
-        Kind.DIRECTORY,
+        SourceKind.DIRECTORY,
         revision=3,
         pending_writes=2,
         cluster_id=stopped.identity.cluster_id,
@@ -225,7 +225,7 @@ def test_an_entry_that_cannot_be_decoded_counts_as_a_write_of_its_term():
 
 
 def test_facts_of_a_snapshot(utl, snapshot):
-    assert facts_of(utl, snapshot) == Facts(snapshot, Kind.SNAPSHOT, 301, is_verified=True)
+    assert facts_of(utl, snapshot) == Facts(snapshot, SourceKind.SNAPSHOT, 301, is_verified=True)
     assert not facts_of(utl, snapshot, "--skip-hash-check").is_verified
 
 
@@ -233,7 +233,7 @@ def test_facts_of_an_archive(utl, archive):
     entries = {entry.index: Fingerprint.of(entry) for entry in archive.history.entries(6, 9)}
     assert facts_of(utl, archive.url) == Facts(
         archive.url,
-        Kind.ARCHIVE,
+        SourceKind.ARCHIVE,
         revision=7,
         cluster_id=archive.history.timeline.cluster_id,
         timeline=TIMELINE_ID,
