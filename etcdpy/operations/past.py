@@ -5,6 +5,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
 from typing import Final, Protocol
 
 from etcdpy.client.errors import PermissionDenied
@@ -12,15 +13,13 @@ from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 from etcdpy.operations.backup.errors import DamagedError, NotRestorableError
 from etcdpy.operations.backup.lineage import Lineage
 from etcdpy.operations.backup.moments import Moment
-from etcdpy.operations.backup.retrying_store import RETRY_S
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
-from etcdpy.operations.offline.archive_flags import open_archive
+from etcdpy.operations.offline.archives import ArchiveAccess, open_archive
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 lazy from etcdpy.operations.backup.change_replay import replay_rest  # requires Unix
 lazy from etcdpy.operations.backup.format import Mark
 lazy from etcdpy.operations.backup.replay import Replay, continue_replay, replayed  # requires Unix
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.state.mvcc import Store, records
 
@@ -37,6 +36,15 @@ class Cluster(Protocol):
     def status(self) -> pb.StatusResponse: ...
 
     def has(self, revision: int) -> bool: ...
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterArchive:
+    """Where the cluster's past is stored. `timeline_id` is empty unless the user has chosen a timeline."""
+
+    url: str
+    access: ArchiveAccess
+    timeline_id: str
 
 
 class OtherHistory(Exception):
@@ -76,11 +84,14 @@ def refusing_other_history(timeline: TimelineCatalog) -> Iterator[None]:
 
 
 def find_lineage(
-    cluster: Cluster, options: Options, is_enough: Callable[[TimelineCatalog], bool], timeline_id: str = ""
+    cluster: Cluster,
+    source: ClusterArchive,
+    is_enough: Callable[[TimelineCatalog], bool],
+    timeline_id: str = "",
 ) -> Lineage:
     """Return the cluster's lineage in the archive once its timeline is enough, or after `UPLOAD_WAIT_S`."""
-    archive = open_archive(options.text("from-backup").strip(), options, RETRY_S)
-    timeline_id = timeline_id or options.text("timeline").strip()
+    archive = open_archive(source.url, source.access)
+    timeline_id = timeline_id or source.timeline_id
     deadline = time.monotonic() + UPLOAD_WAIT_S
     with Progress("Reading the archive", in_bytes=False):
         while True:
@@ -90,7 +101,7 @@ def find_lineage(
             time.sleep(UPLOAD_POLL_S)
 
 
-def find_moment(cluster: Cluster, options: Options, moment: Moment, current: int) -> Lineage:
+def find_moment(cluster: Cluster, source: ClusterArchive, moment: Moment, current: int) -> Lineage:
     """Return the lineage that contains `moment`.
 
     If the cluster is ahead of the archive, wait for the archive to catch up. It needs to contain `moment`,
@@ -103,7 +114,7 @@ def find_moment(cluster: Cluster, options: Options, moment: Moment, current: int
             return True
         return _is_at_or_after(end, moment) and cluster.has(end.revision)
 
-    lineage = find_lineage(cluster, options, is_enough)
+    lineage = find_lineage(cluster, source, is_enough)
     timeline = lineage.own
     end = timeline.newest()
     if end is None or end.revision >= current or _is_at_or_after(end, moment):

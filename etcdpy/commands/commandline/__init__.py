@@ -1,6 +1,7 @@
 """Shared by `etcdpyctl`, `etcdpyutl` and the proxies. The server's flags are in `etcdpy.config`.
 
 parser          commands, flags and their parsing, with the syntax and errors of Go's cobra
+archive_flags   the flags that select an archive and a moment in it
 programs        which program has each command
 slips           what a mistyped flag or command probably stands for
 plain_lines     log lines for a terminal

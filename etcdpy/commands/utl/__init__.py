@@ -2,12 +2,14 @@
 
 main, commands      the entry point; the command tree with all flags, which is the place to start
 script              the console script, which calls `main`
-snapshot            `snapshot status` and `snapshot restore`; `live_keys` counts keys for the status
-import_export       `import` and `export`, which convert a member from etcd to etcdpy and back
+snapshot            `snapshot status` and `snapshot restore`
+file_commands       `defrag`, `hashkv`, `migrate`, `import` and `export`
 backup/             `backup list`, `verify`, `restore` and `export`
-recover_command     `recover`; `recover_cluster` finds its sources for the scripts in `deploy`
+recover_command     `recover`
+recover_cluster     `recover-cluster`, for the scripts in `deploy`
 salvage_command     `salvage`
-defrag, hashkv, migrate, link, verify   the commands of the same names
+link, verify        the commands of the same names
+flag_values         reads the flags that several commands share
 snapshot_keys       reads keys from a snapshot, for `etcdpyctl --from-snapshot`
 output              prints results
 

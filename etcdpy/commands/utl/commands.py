@@ -11,11 +11,8 @@ from typing import Final
 from etcdpy.commands.commandline.completion import SHELLS, completion_script, parse_shell
 from etcdpy.commands.commandline.parser import Command, Flag, UsageError, define_command
 from etcdpy.commands.commandline.version import API_VERSION, version_text
-from etcdpy.commands.utl.defrag import defrag
-from etcdpy.commands.utl.hashkv import hashkv
-from etcdpy.commands.utl.import_export import export_member, import_member
+from etcdpy.commands.utl.file_commands import defrag, export_member, hashkv, import_member, migrate
 from etcdpy.commands.utl.link import link
-from etcdpy.commands.utl.migrate import migrate
 from etcdpy.commands.utl.snapshot import restore, status
 from etcdpy.commands.utl.verify import verify
 from etcdpy.operations.invocation.options import Options, Seconds

@@ -32,6 +32,12 @@ def check_format(write_out: str) -> None:
         raise CommandError("unsupported output format", EXIT_BAD_FEATURE)
 
 
+def check_text_or_json(command: str, write_out: str) -> None:
+    """Raise CommandError for any other format, in a command whose result is no row of values."""
+    if write_out not in ("simple", "json"):
+        raise CommandError(f"{command} supports the output formats simple and json", EXIT_BAD_FEATURE)
+
+
 def print_result(values: Sequence[ResultValue], write_out: str) -> None:
     """Write a result to standard output in a format that `check_format` has accepted."""
     match write_out:

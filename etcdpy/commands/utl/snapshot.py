@@ -5,16 +5,17 @@ from contextlib import closing
 from pathlib import Path
 
 from etcdpy.commands.commandline.version import etcd_program_name
-from etcdpy.commands.utl.live_keys import LiveKeys
+from etcdpy.commands.utl.flag_values import read_member_flags
 from etcdpy.commands.utl.output import ResultValue, check_format, print_result
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.operations.offline.backup_file import open_backup
 from etcdpy.operations.offline.data_directory import create_data_directory
 from etcdpy.operations.offline.database import require_exists
 from etcdpy.operations.offline.file_kind import damaged
+from etcdpy.operations.offline.live_keys import LiveKeys
 from etcdpy.operations.offline.lock import lock_database
 from etcdpy.operations.offline.log_lines import log_info, log_warning
-from etcdpy.operations.offline.new_cluster import read_member_flags, write_member
+from etcdpy.operations.offline.new_cluster import write_member
 from etcdpy.operations.offline.revision_bump import REVISION_MARGIN, default_bump
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.state.mvcc import CorruptStore

@@ -6,9 +6,10 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from etcdpy.commands.utl.output import check_text_or_json
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.paths import is_directory
-from etcdpy.operations.invocation.errors import EXIT_BAD_FEATURE, CommandError
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.offline.damage_check import DamageReport, check_database, check_log, is_bbolt
 from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.offline.database import require_exists
@@ -21,8 +22,7 @@ lazy from etcdpy.state.mvcc.errors import Finding
 def verify(arguments: Sequence[str], options: Options) -> None:
     """Check a data directory and print the findings. Raises CommandError if there are any."""
     write_out = options.text("write-out")
-    if write_out not in ("simple", "json"):
-        raise CommandError("verify supports the output formats simple and json", EXIT_BAD_FEATURE)
+    check_text_or_json("verify", write_out)
     if len(arguments) != 1 or not arguments[0]:
         raise CommandError("verify requires exactly one argument, the data directory")
     layout = resolve_layout(arguments[0], options.text("wal-dir"))

@@ -1,7 +1,11 @@
 """Reads and writes the files of stopped members, for `recover`, `salvage` and the rest of `etcdpyutl`.
 
+conversion          converts a member from etcd to etcdpy and back
+storage_version     changes the storage version of a database
+defrag, hashkv      rewrite a database; compute its hash
+live_keys           counts the keys of a snapshot
 backup_file         opens a snapshot or a database copy, with `unpacking`, `file_kind` and `unflushed`
-archive_flags       opens an archive; `replay_outcome` describes what its replay has given
+archives            opens an archive; `replay_outcome` describes what its replay has given
 database            reads bbolt files and converts them to LMDB; `content_digest` identifies the result
 stopped_member      reads a member's Raft log and snapshots
 damage_check        searches them and the database for damage

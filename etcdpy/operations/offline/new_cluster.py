@@ -6,7 +6,7 @@ change per member. The Raft snapshot and the database are at the index of the la
 
 from collections.abc import Iterable
 
-from etcdpy.operations.offline.data_directory import create_log, finish_log, record_origin, resolve_layout
+from etcdpy.operations.offline.data_directory import create_log, finish_log, record_origin
 from etcdpy.operations.offline.database import Contents, Position, write_database
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfState, HardState, Snapshot
@@ -17,17 +17,15 @@ from etcdpy.state.cluster.bootstrap import Cluster, check_advertised_urls, new_c
 from etcdpy.state.cluster.urls import parse_initial_cluster, parse_urls
 from etcdpy.state.cluster.v2_format import ClusterState, dump_store
 lazy from etcdpy.api.peer.initial_cluster import resolve_url
-lazy from etcdpy.operations.invocation.options import Options
 
 
-def read_member_flags(options: Options) -> tuple[Cluster, Layout]:
-    """Return the new cluster and the member's directories, as specified by the restore flags."""
-    advertised = parse_urls(options.text("initial-advertise-peer-urls").split(","))
-    urls_by_name = parse_initial_cluster(options.text("initial-cluster"))
-    name = options.text("name")
-    cluster = new_cluster(urls_by_name, options.text("initial-cluster-token"), name)
+def parse_cluster(name: str, peer_urls: str, initial_cluster: str, token: str) -> Cluster:
+    """Return the new cluster for a member's settings, which have the syntax of the server's."""
+    advertised = parse_urls(peer_urls.split(","))
+    urls_by_name = parse_initial_cluster(initial_cluster)
+    cluster = new_cluster(urls_by_name, token, name)
     check_advertised_urls(advertised, urls_by_name, name, _resolve)
-    return cluster, resolve_layout(options.text("data-dir") or f"{name}.etcd", options.text("wal-dir"))
+    return cluster
 
 
 def _resolve(url: str) -> str:

@@ -20,9 +20,10 @@ Read `decision` first, then `recovery`.
     decision    the choice, as a pure function of the facts
     losses      the writes that each choice gives up
     timelines   the choice among the timelines of an archive, also pure; `timeline_facts` reads them
-    forms       the forms of the command
+    requests    one class for each form of the command; `forms` runs them
+    candidates  selects the sources among all members and backups, for scripts
     recovery    the steps
-    arguments   the sources and the new member, from the command line
+    arguments   checks a request's paths, and completes the new member's settings
     source      the base class of `directory`, `archive` and `snapshot`, which collect facts and load data
     description a stand-in for a directory on another machine; `describing` writes it
     continuation    applying one source's log to a base

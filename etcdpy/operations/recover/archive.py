@@ -13,8 +13,7 @@ from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.replay import Replay, replayed
 from etcdpy.operations.fencing.records import History
 from etcdpy.operations.invocation.progress import Progress
-from etcdpy.operations.invocation.time_flags import certain_revision
-from etcdpy.operations.offline.archive_flags import read_moment, read_timeline_id
+from etcdpy.operations.offline.archives import certain_revision
 from etcdpy.operations.offline.new_member import data_of
 from etcdpy.operations.offline.replay_outcome import backup_notes, describe_replay
 from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
@@ -25,7 +24,7 @@ from etcdpy.operations.recover.old_members import OldMembers
 from etcdpy.operations.recover.source import Loaded, MemberSource, Source
 from etcdpy.operations.recover.timeline_facts import TimelineChoice, add_members
 lazy from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
-lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.operations.recover.requests import Build
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.state.cluster.v2_format import ClusterState
@@ -43,14 +42,13 @@ class ArchiveSource(Source):
         self,
         name: str,
         catalog: Catalog,
-        options: Options,
+        request: Build,
         directories: Sequence[MemberSource],
         replaced: MemberSource | None,
         rejected: Collection[int],
         scratch_dir: Path | None,
     ) -> None:
-        super().__init__(options)
-        self._moment = read_moment(options)
+        self._moment = request.sources.moment
         self._catalog = catalog
         directories = [source for source in directories if source.facts.cluster_id not in rejected]
         self._directories = directories
@@ -58,14 +56,14 @@ class ArchiveSource(Source):
         self._final_members: ClusterState | None = None
         self.choice = TimelineChoice(self._catalog, self._moment, directories, rejected, scratch_dir)
         # Beside another choice, the archive only gives revisions and members. It needs no base and no key.
-        may_be_chosen = options.text("choose") in ("", name)
+        may_be_chosen = request.sources.may_choose(name)
         timelines = self._catalog.timelines
         if not may_be_chosen and timelines and all(timeline.is_empty for timeline in timelines):
             timeline = timelines[-1]
         else:
-            timeline = self.choice.choose(read_timeline_id(options), replaced)
+            timeline = self.choice.choose(request.sources.timeline_id, replaced)
         self._timeline = timeline
-        if 0 < options.number("bump-revision") < REVISION_MARGIN // 2:
+        if request.cluster.bump is not None and request.cluster.bump < REVISION_MARGIN // 2:
             # An overlapping segment may end later. The default margin covers that.
             for timeline_catalog in self._catalog.timelines:
                 timeline_catalog.log.scan()
@@ -189,12 +187,12 @@ class ArchiveSource(Source):
         return members
 
     @contextmanager
-    def load(self, scratch_dir: Path) -> Iterator[Loaded]:
+    def load(self, scratch_dir: Path, request: Build) -> Iterator[Loaded]:
         with self._replayed(scratch_dir) as replay:
             outcome = describe_replay(self._catalog, replay, [])
 
             def describe(output: IO[str], _revision: int) -> None:
-                if self.is_json:
+                if request.caller.is_json:
                     json.dump(outcome.fields, output, separators=(",", ":"))
                 else:
                     lines = [f"Restored {outcome.moment}.", *outcome.remarks]

@@ -1,4 +1,4 @@
-"""Reads the sources and the new member of a recovery from the command line."""
+"""Checks the paths in a request against the disk, and completes the new member's settings from old data."""
 
 import os
 from collections.abc import Mapping, Sequence
@@ -19,56 +19,50 @@ from etcdpy.operations.offline.data_directory import (
     resolve_layout,
 )
 from etcdpy.operations.offline.database import require_exists
-from etcdpy.operations.offline.new_cluster import read_member_flags
+from etcdpy.operations.offline.new_cluster import parse_cluster
 from etcdpy.operations.recover.exchange import earlier_copies, find_own_data, is_empty_joiner
 from etcdpy.operations.recover.replaced import Replaced, is_same_place
+from etcdpy.operations.recover.requests import Replace
 from etcdpy.operations.salvage.source import check_apart, check_source
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_exchange
 from etcdpy.state.cluster.urls import parse_initial_cluster
 from etcdpy.storage import wal
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.recover.directory import DirectorySource
+lazy from etcdpy.operations.recover.requests import Build, Directories
 lazy from etcdpy.server.startup.bootstrap import Layout
 lazy from etcdpy.state.cluster.bootstrap import Cluster
-
-# The name of the source that `recover-cluster --snapshot` gives. Its path may be /dev/stdin.
-SNAPSHOT = "snapshot"
 
 
 def is_url(name: str) -> bool:
     return "://" in name
 
 
-def path_of(name: str, options: Options) -> Path:
-    return Path(options.text("snapshot") if name == SNAPSHOT and "snapshot" in options.given else name)
-
-
-def find_directories(names: Sequence[str], options: Options) -> dict[str, Layout]:
+def find_directories(names: Sequence[str], request: Build) -> dict[str, Layout]:
     """Return the sources that are data directories, by name. Raises CommandError."""
     paths = [name for name in names if not is_url(name)]
     for name in paths:
-        require_exists(path_of(name, options))
+        require_exists(request.sources.path_of(name))
     directories = [name for name in paths if is_directory(name)]
-    wal_dirs = _read_wal_dirs(directories, options)
-    return {name: _find_layout(name, wal_dirs.get(name, ""), options) for name in directories}
+    wal_dirs = match_wal_dirs(directories, request.sources.wal_dirs)
+    return {name: _find_layout(name, wal_dirs.get(name, ""), request) for name in directories}
 
 
-def find_other_members(target: Layout, options: Options) -> list[Layout]:
-    """Return the values of `--other-member` that are directories, without the target."""
-    paths = [name for name in options.texts("other-member") if not is_file(name)]
+def find_other_members(names: Sequence[str], directories: Directories) -> list[Layout]:
+    """Return the members that are given as directories, except the one that the request is about."""
+    paths = [name for name in names if not is_file(name)]
     for name in paths:
         require_exists(Path(name).absolute().parent)
     layouts = {Path(name).resolve(): resolve_layout(name, "") for name in paths}
-    others = [layout for layout in layouts.values() if not is_same_place(layout, target)]
+    others = [layout for layout in layouts.values() if not is_same_place(layout, directories.layout)]
     for layout in others:
-        check_is_data_directory(layout, options)
+        check_is_data_directory(layout, directories.is_new_disk)
     return others
 
 
-def check_is_data_directory(layout: Layout, options: Options) -> None:
+def check_is_data_directory(layout: Layout, is_new_disk: bool) -> None:
     """Raise CommandError for a path that is probably mistyped. The member's real data would stay in use."""
     path = layout.data_dir
-    if options.is_set("new-disk") or is_set_aside(layout) or earlier_copies(layout):
+    if is_new_disk or is_set_aside(layout) or earlier_copies(layout):
         return
     names = {entry.name for entry in path.iterdir()} - set(VOLUME_NAMES) if is_directory(path) else None
     # An interrupted script may have left only its command in an empty volume.
@@ -108,8 +102,9 @@ def check_target(target: Layout, names: Sequence[str], directories: Mapping[str,
     check_apart(target, [Path(place.path) for place in places if not place.is_remote], "recover")
 
 
-def check_in_place_target(target: Layout, options: Options) -> None:
-    """Raise CommandError unless the flags can be those of a member."""
+def check_in_place_target(directories: Directories) -> None:
+    """Raise CommandError unless the data directory and the log's directory can be those of a member."""
+    target = directories.layout
     if reason := unfinished_exchange(target):
         raise CommandError(reason)
     if is_directory(target.data_dir / "snap") and not is_present(target.snap_dir):
@@ -122,11 +117,7 @@ def check_in_place_target(target: Layout, options: Options) -> None:
             f"the member's log is in {usual_log}, so leave out --wal-dir. If an earlier recovery has lacked "
             f"that flag, just move the files from there into {target.wal_dir}, and start the member"
         )
-    if (
-        is_present(target.backend)
-        and not wal.exists(target.wal_dir)
-        and not options.is_set("allow-missing-log")
-    ):
+    if is_present(target.backend) and not wal.exists(target.wal_dir) and not directories.allows_missing_log:
         raise CommandError(
             f"{target.wal_dir} holds no log. If the member has a --wal-dir, pass that flag here too. If the "
             "log is lost, pass --allow-missing-log"
@@ -134,13 +125,14 @@ def check_in_place_target(target: Layout, options: Options) -> None:
 
 
 def read_cluster(
-    options: Options, directories: Sequence[DirectorySource], replaced: Replaced | None
+    request: Build, directories: Sequence[DirectorySource], replaced: Replaced | None
 ) -> Cluster:
     """Return the new cluster. Its member defaults to that of the replaced or the first directory."""
-    name = options.text("name")
-    urls = options.text("initial-advertise-peer-urls")
-    if options.text("initial-cluster"):
-        ((listed_name, listed_urls),) = parse_initial_cluster(options.text("initial-cluster")).items()
+    settings = request.cluster
+    name = settings.name
+    urls = settings.peer_urls
+    if settings.initial_cluster:
+        ((listed_name, listed_urls),) = parse_initial_cluster(settings.initial_cluster).items()
         name = name or listed_name
         urls = urls or ",".join(listed_urls)
     if replaced is None:
@@ -148,7 +140,7 @@ def read_cluster(
         own_ids = [directory.facts.member_id for directory in directories[:1]]
         records = [directory.own_record for directory in directories[:1] if directory.own_record]
     else:
-        place = options.text("data-dir")
+        place = request.directories.data_dir
         own_ids = [old.facts.member_id for old in replaced.all]
         records = [old.member for old in replaced.all if old.member is not None]
     known = [member for directory in directories for member in directory.members]
@@ -161,29 +153,14 @@ def read_cluster(
         raise bad_argument(f"{place} does not name its member: pass --name and --initial-advertise-peer-urls")
     name = name or "default"
     urls = urls or "http://localhost:2380"
-    values = {
-        "name": name,
-        "initial-advertise-peer-urls": urls,
-        "initial-cluster": options.text("initial-cluster")
-        or ",".join(f"{name}={url}" for url in urls.split(",")),
-        "initial-cluster-token": f"{options.text('initial-cluster-token')}-{os.urandom(8).hex()}",
-    }
-    return read_member_flags(replace(options, values={**options.values, **values}))[0]
+    initial_cluster = settings.initial_cluster or ",".join(f"{name}={url}" for url in urls.split(","))
+    return parse_cluster(name, urls, initial_cluster, f"{settings.token_prefix}-{os.urandom(8).hex()}")
 
 
-def choice_command(options: Options, *flags: str) -> str:
-    """Return the command with more flags. It keeps all sources, so its revision exceeds theirs."""
-    if options.text("script"):
-        return f"{options.text('resume-command') or options.text('script')} {SHELL.command(flags)}"
-    words = [word for word in options.argv if word.partition("=")[0] != "--dry-run"]
-    end = words.index("--") if "--" in words else len(words)
-    target = [] if options.text("data-dir") else ["--data-dir=recovered.etcd"]
-    return SHELL.command(["etcdpyutl", *words[:end], *target, *flags, *words[end:]])
-
-
-def _read_wal_dirs(directories: Sequence[str], options: Options) -> dict[str, str]:
+def match_wal_dirs(directories: Sequence[str], values: Sequence[str]) -> dict[str, str]:
+    """Return the paths in `Sources.wal_dirs` by the name of their source, which may itself contain a `=`."""
     wal_dirs = {}
-    for value in options.texts("from-wal-dir"):
+    for value in values:
         name = max(
             (directory_name for directory_name in directories if value.startswith(f"{directory_name}=")),
             key=len,
@@ -202,18 +179,19 @@ def _has_timeline(path: Path) -> bool:
     return any(is_present(folder / "timeline.json") for folder in folders)
 
 
-def _find_layout(name: str, wal_dir: str, options: Options) -> Layout:
+def _find_layout(name: str, wal_dir: str, request: Build) -> Layout:
+    """Return where the files of a source are. For a member that was set aside, that is its kept copy."""
+    target = request.directories.layout
     path = Path(name)
     layout = resolve_layout(name, wal_dir)
     if not is_present(path / "member") and (is_directory(path / "snap") or is_directory(path / "wal")):
         layout = MemberLayout(path, Path(wal_dir) if wal_dir else path / "wal")
-    if options.is_set("in-place") and not wal_dir:
-        target = resolve_layout(options.text("data-dir"), options.text("wal-dir"))
+    if isinstance(request, Replace) and not wal_dir:
         layout = next(
             (own for own in (target, *earlier_copies(target)) if is_same_place(own, layout)), layout
         )
     member = _member_at(path)
-    is_target = options.is_set("in-place") and path.resolve() == Path(options.text("data-dir")).resolve()
+    is_target = isinstance(request, Replace) and path.resolve() == target.data_dir.resolve()
     if (
         (is_set_aside(member) or is_target)
         and (not has_member_data(layout) or is_empty_joiner(replace(member, wal_dir=layout.wal_dir)))
@@ -230,7 +208,7 @@ def _find_layout(name: str, wal_dir: str, options: Options) -> Layout:
     is_empty = not (has_member_data(layout) or unfinished_exchange(layout))
     if is_empty and is_target:
         raise CommandError(f"{name} has no data. If its volume is mounted, leave it out of the sources")
-    check_source(layout, options, has_wal_flag=bool(wal_dir))
+    check_source(layout, request.directories.allows_missing_log, has_separate_log=bool(wal_dir))
     return layout
 
 

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from itertools import takewhile
-from pathlib import Path
 from typing import IO
+lazy from pathlib import Path
 
 from etcdpy.operations.backup.applying import Replayer
 from etcdpy.operations.invocation.progress import Progress
@@ -15,11 +15,14 @@ from etcdpy.operations.recover.facts import SourceKind
 from etcdpy.operations.recover.source import Loaded
 from etcdpy.operations.salvage.report import Result, SalvageReport, write_json
 from etcdpy.storage.backend import Bucket
+lazy from etcdpy.operations.recover.requests import Build
 lazy from etcdpy.operations.recover.source import Source
 
 
 @contextmanager
-def continued(base: Source, log: Source, scratch_dir: Path, shared_index: int = 0) -> Iterator[Loaded]:
+def continued(
+    base: Source, log: Source, scratch_dir: Path, request: Build, shared_index: int = 0
+) -> Iterator[Loaded]:
     """Yield the state at the end of `log`. The entries up to `shared_index` are taken from `base`.
 
     The commit index is saved late, so entries beyond it may have been acknowledged. They are applied too.
@@ -45,14 +48,14 @@ def continued(base: Source, log: Source, scratch_dir: Path, shared_index: int = 
         warnings = list(alarm_warnings(backend.items(Bucket.ALARM)))
 
         def describe(output: IO[str], revision: int) -> None:
-            if not log.is_json:
+            if not request.caller.is_json:
                 output.write(f"Recovered revision {store.revision}. Keys: {keys}.\n")
                 output.writelines(f"Warning: {warning}\n" for warning in warnings)
                 return
             with closing(sqlite3.connect(":memory:")) as scratch:  # scripts expect the fields of a salvage
                 report = SalvageReport(scratch)
                 report.warnings = warnings
-                write_json(output, report, Result(Path(log.options.text("data-dir")), keys, revision))
+                write_json(output, report, Result(request.directories.layout.data_dir, keys, revision))
 
         with data_of(backend, base.backup_notes() or log.backup_notes()) as data:
             v2_rows = log.v2_rows() if base.facts.kind is SourceKind.SNAPSHOT else data.v2_rows

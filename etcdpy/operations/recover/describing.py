@@ -13,42 +13,45 @@ from etcdpy.operations.recover.exchange import find_own_data
 from etcdpy.operations.recover.replaced import UNREADABLE, read_copies, read_copy, summarize
 from etcdpy.operations.salvage.source import check_source
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.recover.facts import Facts
+lazy from etcdpy.operations.recover.requests import Directories
 lazy from etcdpy.server.startup.bootstrap import Layout
 
 
-def describe_member(layout: Layout, options: Options) -> tuple[Facts | None, dict[str, Any]]:
+def describe_member(directories: Directories) -> tuple[Facts | None, dict[str, Any]]:
     """Return the facts of a stopped member's data, if any, and its description. Raises CommandError."""
+    layout = directories.layout
+    lock_timeout_s = directories.lock_timeout_s
     if reason := unfinished_exchange(layout):
         raise CommandError(reason)
     with ExitStack() as stack:
-        stack.enter_context(lock_for_reading(layout, options.seconds("timeout")))
-        copies = read_copies(layout, options)
+        stack.enter_context(lock_for_reading(layout, lock_timeout_s))
+        copies = read_copies(layout, lock_timeout_s)
         own = find_own_data(layout)
         if own is None:
             return None, describe_data(None, None, copies, in_use=False)
         source = None
         try:
-            source = _open(own, options, stack)
+            source = _open(own, directories, stack)
             data = summarize(source)
         except UNREADABLE as error:
-            data = read_copy(own, options)
+            data = read_copy(own, lock_timeout_s)
             damage = str(error).partition(". ")[0]
             data = replace(data, facts=replace(data.facts, damage=damage, is_end_unknown=True))
         return data.facts, describe_data(data, source, copies, in_use=own == layout)
 
 
-def describe_source(source: DirectorySource, options: Options) -> dict[str, Any]:
+def describe_source(source: DirectorySource, lock_timeout_s: float) -> dict[str, Any]:
     """Return the description of the only source of a dry run."""
-    return describe_data(summarize(source), source, read_copies(source.layout, options), in_use=source.in_use)
+    copies = read_copies(source.layout, lock_timeout_s)
+    return describe_data(summarize(source), source, copies, in_use=source.in_use)
 
 
-def _open(layout: Layout, options: Options, stack: ExitStack) -> DirectorySource:
+def _open(layout: Layout, directories: Directories, stack: ExitStack) -> DirectorySource:
     if is_bbolt(layout.backend):
         raise CommandError("it is a data directory of etcd")
-    check_source(layout, options, has_wal_flag=False)
-    source = DirectorySource(str(layout.data_dir), layout, options, stack)
+    check_source(layout, directories.allows_missing_log)
+    source = DirectorySource(str(layout.data_dir), layout, directories.lock_timeout_s, stack)
     entries = {**source.facts.entries, **source.read_entries(source.facts.windows)}
     source.facts = replace(source.facts, entries=entries)
     source.facts = source.verified()

@@ -22,8 +22,8 @@ from etcdpy.operations.recover.old_members import OldMembers
 from etcdpy.operations.recover.replaced import OldData
 from etcdpy.operations.recover.source import MemberSource
 from etcdpy.operations.recover.way_back import Holdings
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.recover.directory import DirectorySource
+lazy from etcdpy.operations.recover.requests import Build
 
 # 0.8.0 has written format 1, which differs only in the record of a recovery.
 FORMAT: Final = 2
@@ -71,8 +71,7 @@ class DescriptionSource(MemberSource):
         data, copies: see `describe_data`.
     """
 
-    def __init__(self, name: str, options: Options) -> None:
-        super().__init__(options)
+    def __init__(self, name: str) -> None:
         content = _read(name)
         self.member_name = str(content["name"])
         self.in_use = bool(content["in_use"])
@@ -133,7 +132,10 @@ class DescriptionSource(MemberSource):
     def read_members(self, scratch_dir: Path | None) -> OldMembers:
         return self._old_members
 
-    def load(self, scratch_dir: Path) -> NoReturn:
+    def load(self, scratch_dir: Path, request: Build) -> NoReturn:
+        self.open_base(scratch_dir)
+
+    def open_base(self, scratch_dir: Path) -> NoReturn:
         name = self.facts.name
         if self.data is None:
             raise CommandError(f"{name} describes a member without data, so nothing was built")
@@ -143,9 +145,6 @@ class DescriptionSource(MemberSource):
             "member, with its --data-dir and --in-place. If this is that member, its data has changed: "
             "describe it again"
         )
-
-    def open_base(self, scratch_dir: Path) -> NoReturn:
-        self.load(scratch_dir)
 
 
 def _read(name: str) -> dict[str, Any]:

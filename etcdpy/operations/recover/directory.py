@@ -57,8 +57,8 @@ from etcdpy.storage.backend.read_only import open_tables
 from etcdpy.storage.backend.structure import TableCheck
 from etcdpy.storage.wal.committed_reader import CommittedReader
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.recover.old_members import OldMembers
+lazy from etcdpy.operations.recover.requests import Build
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.server.startup.bootstrap import Layout
@@ -87,8 +87,7 @@ class DirectorySource(MemberSource):
         needs_salvage: whether a salvage has to read it, because it is damaged, torn or not verified.
     """
 
-    def __init__(self, name: str, layout: Layout, options: Options, stack: ExitStack) -> None:
-        super().__init__(options)
+    def __init__(self, name: str, layout: Layout, lock_timeout_s: float, stack: ExitStack) -> None:
         self.layout = layout
         self.in_use = not is_copy(layout)
         self._stack = stack
@@ -96,7 +95,7 @@ class DirectorySource(MemberSource):
         self._database = layout.backend
         self._log_damage = ""
         self._database_damage = ""
-        stack.enter_context(lock_for_reading(layout, options.seconds("timeout")))
+        stack.enter_context(lock_for_reading(layout, lock_timeout_s))
         with Progress(f"Reading {name}", in_bytes=False):
             tail = self._read_tail()
             head = self._read_head(tail.snapshot_index)
@@ -202,20 +201,23 @@ class DirectorySource(MemberSource):
         return self._old_members
 
     @contextmanager
-    def load(self, scratch_dir: Path) -> Iterator[Loaded]:
+    def load(self, scratch_dir: Path, request: Build) -> Iterator[Loaded]:
         with ExitStack() as stack:
             loaded = None
             if not self.needs_salvage:
                 with suppress(UnreadableEntry, EntryUnavailable, *_DATABASE_DAMAGE):
-                    loaded = stack.enter_context(continued(self, self, scratch_dir))
+                    loaded = stack.enter_context(continued(self, self, scratch_dir, request))
             if loaded is None:
-                salvaged, data = stack.enter_context(salvaged_data(self.layout, scratch_dir, self.options))
+                cluster = request.cluster
+                salvaging = salvaged_data(self.layout, scratch_dir, cluster.root_password_file, cluster.bump)
+                salvaged, data = stack.enter_context(salvaging)
                 losses = salvaged.report.summarize_losses()
                 # A start accepts an end that a crash has torn, and `--allow-missing-log` accepts no log.
                 is_accepted = self._is_log_complete or not wal.exists(self.layout.wal_dir)
                 if salvaged.report.is_end_unknown and not is_accepted:
                     losses.append("any writes that the log has lost at its end")
-                describe = partial(write_report, salvaged, self.options)
+                data_dir = request.directories.layout.data_dir
+                describe = partial(write_report, salvaged, data_dir, is_json=request.caller.is_json)
                 loaded = Loaded(data, salvaged.highest_revision, describe, losses)
             yield loaded
 

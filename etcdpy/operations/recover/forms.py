@@ -1,10 +1,7 @@
-"""The forms of `recover`: a dry run, a new directory, `--in-place`, `--set-aside` and `--go-back`."""
+"""Runs each form of `recover`. `requests` defines them."""
 
-import hashlib
-import json
 import shutil
 import sys
-import tempfile
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -17,6 +14,8 @@ from etcdpy.operations.recover.describing import describe_member
 from etcdpy.operations.recover.description import DescriptionSource
 from etcdpy.operations.recover.moves import StoppedMember, naming_resume_command, stopped_members
 from etcdpy.operations.recover.recovery import Recovery, errors_of
+from etcdpy.operations.recover.report import RecoveryReport
+from etcdpy.operations.recover.requests import Build, Describe, Finish, GoBack, Replace, SetAside
 from etcdpy.operations.recover.way_back import (
     PREVIOUS,
     Holdings,
@@ -24,41 +23,50 @@ from etcdpy.operations.recover.way_back import (
     find_ways_back,
     plan_going_back,
 )
-from etcdpy.operations.salvage.source import REPORT_MEMORY_BYTES
+from etcdpy.operations.salvage.source import spooled_report
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.recover.exchange import Exchange
-lazy from etcdpy.operations.recover.report import RecoveryReport
 lazy from etcdpy.server.startup.bootstrap import Layout
 
 # The result lists lost keys, so it waits among the staged files for the run that finishes the exchange.
 _RESULT_NAME: Final = "result"
 
 
-def preview(
-    names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport, may_drop_login: bool
-) -> None:
-    if options.text("go-back"):
-        described = {name: DescriptionSource(name, options) for name in options.texts("other-member")}
-        members = {name: source.holdings for name, source in described.items()}
-        report.end_planned(plan_going_back(members, options.text("go-back")))
-    elif not names:
-        arguments.check_is_data_directory(layout, options)
-        with errors_of(options.text("data-dir")):
-            report.end_described(layout, *describe_member(layout, options))
-    else:
-        names = arguments.without_empty(names)
-        recovery = Recovery(layout, options, report, may_drop_login)
-        with recovery.opened(names, _find_directories(names, layout, options), None):
-            recovery.show_description()
-            recovery.preview()
-        report.end_dry_run()
+def run(request: Describe | Build | Finish | SetAside | GoBack) -> None:
+    """Execute a request, and print its report. Raises CommandError and OSError."""
+    caller = request.caller
+    report = RecoveryReport(
+        is_json=caller.is_json, has_script=bool(caller.resume_command), script=caller.script
+    )
+    match request:
+        case Describe(directories):
+            arguments.check_is_data_directory(directories.layout, directories.is_new_disk)
+            with errors_of(directories.data_dir):
+                report.end_described(directories.layout, *describe_member(directories))
+        case GoBack(is_dry_run=True):
+            members = {name: DescriptionSource(name).holdings for name in request.other_members}
+            report.end_planned(plan_going_back(members, request.target))
+        case Build(is_dry_run=True):
+            _preview(request, report)
+        case Replace() | Finish() | SetAside() | GoBack():
+            _change_in_place(request, report)
+        case Build():
+            _build_elsewhere(request, report)
 
 
-def build_elsewhere(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
-    directories = _find_directories(names, layout, options)
-    recovery = Recovery(layout, options, report, may_drop_login=True)  # it replaces nothing
-    with _spooled_file(layout.data_dir) as details:
+def _preview(request: Build, report: RecoveryReport) -> None:
+    recovery = Recovery(request, report)
+    with recovery.opened(*_find_sources(request), None):
+        recovery.show_description()
+        recovery.preview()
+    report.end_dry_run()
+
+
+def _build_elsewhere(request: Build, report: RecoveryReport) -> None:
+    layout = request.directories.layout
+    names, directories = _find_sources(request)
+    recovery = Recovery(request, report)
+    with spooled_report(layout.data_dir) as details:
         with (
             create_data_directory(layout, directories.values()) as staging,
             recovery.opened(names, directories, staging.data_dir),
@@ -67,57 +75,80 @@ def build_elsewhere(names: Sequence[str], layout: Layout, options: Options, repo
         report.end_built(member, details, sys.stdout)
 
 
-def change_in_place(
-    names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport, may_drop_login: bool
-) -> None:
-    back_to = Path(options.text("go-back")).name
-    has_task = bool(names or back_to) or options.is_set("set-aside")
-    layouts = [layout, *arguments.find_other_members(layout, options)]
-    if not any(map(unfinished_exchange, layouts)):  # fail before any directory is created
-        if not has_task:
-            text = f"recover requires sources, and {layout.data_dir} has no interrupted recovery to finish"
-            raise CommandError(text, EXIT_BAD_ARGUMENTS)
-        _find_directories(arguments.without_empty(names), layout, options)
-        if not names:
-            arguments.check_is_data_directory(layout, options)
-    command = hashlib.sha256(json.dumps(options.argv).encode()).hexdigest()
+def _change_in_place(request: Replace | Finish | SetAside | GoBack, report: RecoveryReport) -> None:
+    """Lock the members, finish what an interrupted run has left, and then execute the request."""
+    layout = request.directories.layout
+    others = request.other_members if isinstance(request, Replace | GoBack) else ()
+    layouts = [layout, *arguments.find_other_members(others, request.directories)]
+    if not any(map(unfinished_exchange, layouts)):
+        _check_paths(request)
+    resume_command = request.caller.resume_command
     try:
-        with stopped_members(layouts, options, command) as members:
-            target, *others = members
-            for other in others:
-                other.exchange.finish_interrupted()
-            if (journal := target.exchange.finish_interrupted()) is not None:
-                sys.stderr.write(f"Finished the interrupted exchange of the data in {layout.data_dir}.\n")
-                # Going back with several members has more steps after this one.
-                is_done = not has_task or (journal.command == command and not (back_to and others))
-                _print_result(target.exchange, sys.stdout if is_done else sys.stderr)
-                if is_done:
-                    return
-            if options.is_set("set-aside"):
-                target.note_resume_command(options.text("resume-command"))
-                report.end_set_aside(layout, target.set_aside())
+        with stopped_members(layouts, request) as members:
+            if _finish_interrupted(request, members):
                 return
-            with naming_resume_command(members, options):
-                if back_to:
-                    _go_back(members, back_to, report)
-                else:
-                    recovery = Recovery(layout, options, report, may_drop_login)
-                    _build_in_place(
-                        recovery, arguments.without_empty(names), members, options, report, command
-                    )
+            match request:
+                case SetAside():
+                    members[0].note_resume_command(resume_command)
+                    report.end_set_aside(layout, members[0].set_aside())
+                case GoBack():
+                    with naming_resume_command(members, resume_command):
+                        _go_back(request, members, report)
+                case Replace():
+                    with naming_resume_command(members, resume_command):
+                        _build_in_place(request, members, report)
+                case Finish():  # another run has finished the exchange while this one waited for the lock
+                    raise _nothing_to_finish(layout)
     except OSError as error:
         if error.filename is None and error.strerror and not isinstance(error, BrokenPipeError):
             raise CommandError(f"write {layout.data_dir}: {error.strerror.lower()}") from error
         raise
 
 
-def _go_back(members: Sequence[StoppedMember], target: str, report: RecoveryReport) -> None:
+def _check_paths(request: Replace | Finish | SetAside | GoBack) -> None:
+    """Raise CommandError for a wrong path now, because locking a member creates its directory."""
+    directories = request.directories
+    if isinstance(request, Finish):
+        raise _nothing_to_finish(directories.layout)
+    if isinstance(request, Replace):
+        _find_sources(request)
+    else:
+        arguments.check_in_place_target(directories)
+        arguments.check_is_data_directory(directories.layout, directories.is_new_disk)
+
+
+def _nothing_to_finish(layout: Layout) -> CommandError:
+    text = f"recover requires sources, and {layout.data_dir} has no interrupted recovery to finish"
+    return CommandError(text, EXIT_BAD_ARGUMENTS)
+
+
+def _finish_interrupted(
+    request: Replace | Finish | SetAside | GoBack, members: Sequence[StoppedMember]
+) -> bool:
+    """Finish the exchanges of an earlier run. Return whether that has fulfilled the request."""
+    target, *others = members
+    for other in others:
+        other.exchange.finish_interrupted()
+    journal = target.exchange.finish_interrupted()
+    if journal is None:
+        return False
+    sys.stderr.write(f"Finished the interrupted exchange of the data in {target.layout.data_dir}.\n")
+    has_more_steps = isinstance(request, GoBack) and bool(others)  # the other members go back afterwards
+    is_repeated = journal.command == request.caller.digest
+    is_done = isinstance(request, Finish) or (is_repeated and not has_more_steps)
+    _print_result(target.exchange, sys.stdout if is_done else sys.stderr)
+    return is_done
+
+
+def _go_back(request: GoBack, members: Sequence[StoppedMember], report: RecoveryReport) -> None:
+    target = Path(request.target).name
     if len(members) == 1:
         (member,) = members
         cluster = (
             find_cluster({member.name: member.read_holdings()}, target) if target == PREVIOUS else target
         )
-        report.end_gone_back(member.layout, member.go_back(cluster, report.show_displaced))
+        moved = member.go_back(cluster, report.show_displaced, checks_peers=request.checks_peers)
+        report.end_gone_back(member.layout, moved)
         return
     holdings = {member.name: member.read_holdings() for member in members}
     plan = plan_going_back(holdings, target)
@@ -127,28 +158,24 @@ def _go_back(members: Sequence[StoppedMember], target: str, report: RecoveryRepo
             member.set_aside()
     for member in members:
         if member.name in plan.go_back:
-            member.go_back(plan.go_back[member.name], report.show_displaced)
+            member.go_back(
+                plan.go_back[member.name], report.show_displaced, checks_peers=request.checks_peers
+            )
     report.end_planned(plan, is_done=True)
 
 
-def _build_in_place(
-    recovery: Recovery,
-    names: Sequence[str],
-    members: Sequence[StoppedMember],
-    options: Options,
-    report: RecoveryReport,
-    command: str,
-) -> None:
+def _build_in_place(request: Replace, members: Sequence[StoppedMember], report: RecoveryReport) -> None:
     """Build the member, and set the others aside before it gets its data. So no crash leaves two clusters."""
     target, *others = members
     exchange = target.exchange
     kept_name = exchange.new_kept_name()
     kept = exchange.places_of(kept_name) if kept_name else []
-    directories = _find_directories(names, target.layout, options)
+    names, directories = _find_sources(request)
+    recovery = Recovery(request, report)
     scratch_dir = exchange.staging.data_dir
     with (
-        exchange.building(kept_name, command),
-        _spooled_file(scratch_dir) as details,
+        exchange.building(kept_name, request.caller.digest),
+        spooled_report(scratch_dir) as details,
         (scratch_dir / _RESULT_NAME).open("x", encoding="utf-8") as result,
     ):
         with recovery.opened(names, directories, scratch_dir):
@@ -167,19 +194,16 @@ def _after_keeping(member: StoppedMember, kept_name: str) -> Holdings:
     return Holdings(None, {kept_name: current, **copies} if current and member.exchange.has_log else copies)
 
 
-def _find_directories(names: Sequence[str], layout: Layout, options: Options) -> dict[str, Layout]:
-    is_in_place = options.is_set("in-place") or options.is_set("set-aside")
-    if is_in_place:
-        arguments.check_in_place_target(layout, options)
-    directories = arguments.find_directories(names, options)
-    if options.text("data-dir") and not is_in_place:
+def _find_sources(request: Build) -> tuple[list[str], dict[str, Layout]]:
+    """Return the names of the sources, and the layouts of those that are directories. Raises CommandError."""
+    names = arguments.without_empty(request.sources.names)
+    if isinstance(request, Replace):
+        arguments.check_in_place_target(request.directories)
+    directories = arguments.find_directories(names, request)
+    if request.directories.data_dir and not isinstance(request, Replace):
         with errors_of("the archive"):
-            arguments.check_target(layout, names, directories)
-    return directories
-
-
-def _spooled_file(directory: Path) -> IO[str]:
-    return tempfile.SpooledTemporaryFile(REPORT_MEMORY_BYTES, "w+", encoding="utf-8", dir=str(directory))
+            arguments.check_target(request.directories.layout, names, directories)
+    return names, directories
 
 
 def _print_result(exchange: Exchange, output: IO[str]) -> None:

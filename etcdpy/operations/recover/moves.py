@@ -19,9 +19,9 @@ from etcdpy.operations.recover.way_back import Holdings, find_copy, is_in_place
 from etcdpy.server.startup.fence import FENCED_NAME, read_cause
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_recovery
 from etcdpy.storage import wal
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.recover.facts import Facts
 lazy from etcdpy.operations.recover.replaced import OldData
+lazy from etcdpy.operations.recover.requests import Request
 lazy from etcdpy.server.startup.bootstrap import Layout
 
 
@@ -42,30 +42,26 @@ class Moved(NamedTuple):
 
 
 class StoppedMember:
-    """A locked data directory. All methods raise CommandError and OSError.
+    """A locked data directory. All methods raise CommandError and OSError."""
 
-    Args:
-        command: a digest of the command line, for the journal.
-    """
-
-    def __init__(self, layout: Layout, exchange: Exchange, options: Options, command: str) -> None:
+    def __init__(self, layout: Layout, exchange: Exchange, request: Request) -> None:
         self.layout = layout
         self.exchange = exchange
-        self._options = options
-        self._command = command
+        self._lock_timeout_s = request.directories.lock_timeout_s
+        self._digest = request.caller.digest
 
     @property
     def name(self) -> str:
         return str(self.layout.data_dir)
 
     def read_holdings(self) -> Holdings:
-        copies = read_copies(self.layout, self._options)
+        copies = read_copies(self.layout, self._lock_timeout_s)
         usable = {name: copies[name] for name in self.exchange.usable_copies() if name in copies}
-        return Holdings(read_current(self.layout, self._options), usable)
+        return Holdings(read_current(self.layout, self._lock_timeout_s), usable)
 
     def set_aside(self) -> Moved:
         """Keep the member's data as a copy, and forbid it to bootstrap."""
-        current = None if is_empty_joiner(self.layout) else read_current(self.layout, self._options)
+        current = None if is_empty_joiner(self.layout) else read_current(self.layout, self._lock_timeout_s)
         keys = count_keys(self.layout.backend)
         kept_name = self.exchange.new_kept_name()
         if current is not None or not files.is_set_aside(self.layout):
@@ -75,10 +71,12 @@ class StoppedMember:
                 current.record.logs if current and current.record and not current.has_written else ()
             )
             self._hand_over(files.write_set_aside(self.layout, files.SetAside(tail, kept_name, source_logs)))
-        self.exchange.set_aside(kept_name, self._command)
+        self.exchange.set_aside(kept_name, self._digest)
         return Moved(None if current is None else current.facts, self._places_of(kept_name), keys=keys)
 
-    def go_back(self, target: str, announce: Callable[[str, OldData | None], None]) -> Moved:
+    def go_back(
+        self, target: str, announce: Callable[[str, OldData | None], None], *, checks_peers: bool
+    ) -> Moved:
         """Put back the copy that has a name or a cluster id, and remove its fence.
 
         Args:
@@ -86,20 +84,18 @@ class StoppedMember:
         """
         holdings = self.read_holdings()
         current = holdings.current
-        checks = not self._options.is_set("skip-peer-check")
         if current is not None and is_in_place(holdings, target):
             is_fenced = is_present(self.layout.wal_dir / FENCED_NAME)
             self._overrule_fence()
-            return Moved(
-                current.facts, [], find_listening(current.members.urls) if is_fenced and checks else ""
-            )
-        if current is not None and checks:
+            listening = find_listening(current.members.urls) if is_fenced and checks_peers else ""
+            return Moved(current.facts, [], listening)
+        if current is not None and checks_peers:
             check_stopped(current.members.urls)  # they would lose their quorum, or become a second cluster
         name = find_copy(self.name, holdings, target)
         announce(self.name, current)
         wal.remove_file(wal.RealFiles(), self.exchange.log_of(name) / FENCED_NAME)
         kept_name = self.exchange.new_kept_name()
-        self.exchange.go_back(name, kept_name, self._command)
+        self.exchange.go_back(name, kept_name, self._digest)
         files.remove_set_aside(wal.RealFiles(), self.layout)
         return Moved(holdings.copies[name].facts, self._places_of(kept_name))
 
@@ -129,22 +125,19 @@ class StoppedMember:
 
 
 @contextmanager
-def stopped_members(
-    layouts: Sequence[Layout], options: Options, command: str
-) -> Iterator[list[StoppedMember]]:
+def stopped_members(layouts: Sequence[Layout], request: Request) -> Iterator[list[StoppedMember]]:
     """Lock data directories. Raises CommandError and OSError."""
+    timeout_s = request.directories.lock_timeout_s
     with ExitStack() as stack:
-        exchanges = [
-            stack.enter_context(locked_exchange(layout, options.seconds("timeout"))) for layout in layouts
-        ]
-        yield [StoppedMember(*pair, options, command) for pair in zip(layouts, exchanges, strict=True)]
+        exchanges = [stack.enter_context(locked_exchange(layout, timeout_s)) for layout in layouts]
+        yield [StoppedMember(*pair, request) for pair in zip(layouts, exchanges, strict=True)]
 
 
 @contextmanager
-def naming_resume_command(members: Sequence[StoppedMember], options: Options) -> Iterator[None]:
-    """Let members that cannot start name `--resume-command`, until the block has succeeded."""
+def naming_resume_command(members: Sequence[StoppedMember], command: str) -> Iterator[None]:
+    """Store the command that resumes the block, until it has succeeded. A refused start prints it."""
     for member in members:
-        member.note_resume_command(options.text("resume-command"))
+        member.note_resume_command(command)
     try:
         yield
     except BaseException:

@@ -24,10 +24,11 @@ from etcdpy.config.image_variables import PASSWORD, PASSWORD_FILE
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.foundation.paths import is_file
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, SettingError
+from etcdpy.operations.backup.moments import Moment
 from etcdpy.operations.fencing.files import Notes, write_notes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.operations.invocation.progress import Progress
-from etcdpy.operations.offline.archive_flags import open_catalog
+from etcdpy.operations.offline.archives import open_catalog
 from etcdpy.operations.offline.damage_check import is_bbolt
 from etcdpy.operations.offline.database import REVISION_MAX
 from etcdpy.operations.offline.new_member import MemberData, write_new_member
@@ -51,6 +52,7 @@ from etcdpy.operations.recover.losses import Result, count_left_out, describe_le
 from etcdpy.operations.recover.old_members import check_stopped
 from etcdpy.operations.recover.replaced import OldData, Replaced, read_copy, summarize
 from etcdpy.operations.recover.report import Choice, NewMember, RecoveryReport
+from etcdpy.operations.recover.requests import Build, Replace
 from etcdpy.operations.recover.scope import Scope
 from etcdpy.operations.recover.snapshot import SnapshotSource
 from etcdpy.operations.recover.source import MemberSource
@@ -64,7 +66,6 @@ from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendError, Bucket
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.recover.facts import Facts
 lazy from etcdpy.operations.recover.source import Loaded, Source
 lazy from etcdpy.server.startup.bootstrap import Layout
@@ -75,15 +76,13 @@ class AuthenticationIsOff(CommandError):
 
 
 class Recovery:
-    """The open sources, and the choice among them. The new member belongs in `layout`."""
+    """The open sources, and the choice among them."""
 
-    def __init__(
-        self, layout: Layout, options: Options, report: RecoveryReport, may_drop_login: bool
-    ) -> None:
-        self._layout = layout
-        self._options = options
+    def __init__(self, request: Build, report: RecoveryReport) -> None:
+        self._request = request
+        self._layout = request.directories.layout
+        self._lock_timeout_s = request.directories.lock_timeout_s
         self._report = report
-        self._may_drop_login = may_drop_login
         self._sources: dict[str, Source] = {}
         self._directories: list[DirectorySource] = []
         self._descriptions: list[DescriptionSource] = []
@@ -127,12 +126,12 @@ class Recovery:
         is_settled = decision.code is Code.REQUESTED or decision.base is not None
         if isinstance(source, DirectorySource) and source.needs_salvage and not is_settled:
             # Only the salvage itself shows whether it loses data.
-            with _loaded_for_trial(source) as loaded:
+            with _loaded_for_trial(source, self._request) as loaded:
                 self._check_losses(source, loaded)
         login = self._find_login(self._find_scope(None), self._report_omissions(source, decision))
         # A script sets the other members aside after its dry run, so the refusal has to come now.
         if login and decision.base is None and not isinstance(source, DescriptionSource):
-            with _loaded_for_trial(source) as loaded:
+            with _loaded_for_trial(source, self._request) as loaded:
                 self._check_auth(loaded.data, login)
         if isinstance(source, DescriptionSource) and source.data is not None:
             self._report.show_other_member(source.member_name or f"{source.facts.member_id:x}")
@@ -146,13 +145,14 @@ class Recovery:
         if len(self._sources) == len(self._directories) == 1 and self._report.is_json:
             (directory,) = self._directories
             self._verify(directory)
-            self._report.add_description(describe_source(directory, self._options))
+            self._report.add_description(describe_source(directory, self._lock_timeout_s))
 
     def build(self, staging: Layout, details: IO[str]) -> NewMember:
         """Write the new member, and describe its data in `details`. Raises CommandError."""
-        options = self._options
-        cluster = arguments.read_cluster(options, self._directories, self._replaced)
-        root_hash = read_root_password(options.text("root-password-file"))
+        request = self._request
+        data_dir = request.directories.data_dir
+        cluster = arguments.read_cluster(request, self._directories, self._replaced)
+        root_hash = read_root_password(request.cluster.root_password_file)
         try:
             with ExitStack() as stack:
                 source, decision, loaded = self._load(staging.data_dir, stack)
@@ -179,9 +179,7 @@ class Recovery:
                     write_notes(wal.RealFiles(), staging.wal_dir, cluster.id, Notes(record))
                 loaded.describe(details, revision)
         except BackendError as error:
-            raise CommandError(
-                f"cannot write {options.text('data-dir')} ({error}): is the disk full?"
-            ) from error
+            raise CommandError(f"cannot write {data_dir} ({error}): is the disk full?") from error
         self._check_stopped()  # a member may have started meanwhile
         details.seek(0)
         records = [old.member for old in self._old_data() if old.member is not None]
@@ -195,28 +193,28 @@ class Recovery:
         urls = [url for member in unmoved for url in member.client_urls]
         # The report prints the command that starts the new member. With `--from-wal-dir`, the member's usual
         # `--wal-dir` would lead to its old log, so the command has to name the new one.
-        wal_dir = str(self._layout.wal_dir) if options.texts("from-wal-dir") else options.text("wal-dir")
+        wal_dir = str(self._layout.wal_dir) if request.sources.wal_dirs else request.directories.wal_dir
         fenced = removed if scope is not None and scope.fences else None
         client_url = urls[0] if urls else ""
-        return NewMember(options.text("data-dir"), wal_dir, cluster, client_url, revision, has_auth, fenced)
+        return NewMember(data_dir, wal_dir, cluster, client_url, revision, has_auth, fenced)
 
     def _open_members(
         self, names: Sequence[str], directories: Mapping[str, Layout], stack: ExitStack
     ) -> None:
         """Open the directories, the descriptions, and the data that `--in-place` replaces."""
-        options = self._options
+        timeout_s = self._lock_timeout_s
         for name, layout in directories.items():
             with errors_of(name):
-                self._directories.append(DirectorySource(name, layout, options, stack))
-        others = options.texts("other-member")
+                self._directories.append(DirectorySource(name, layout, timeout_s, stack))
+        others = self._other_members
         files = dict.fromkeys([*filter(is_description, names), *filter(is_file, others)])
-        descriptions = [DescriptionSource(name, options) for name in files]
-        if options.is_set("in-place"):
-            with errors_of(options.text("data-dir")):
+        descriptions = [DescriptionSource(name) for name in files]
+        if isinstance(self._request, Replace):
+            with errors_of(self._request.directories.data_dir):
                 descriptions = self._without_own(descriptions, names, stack)
-                self._replaced = Replaced(self._layout, self._directories, options, stack)
-            for layout in arguments.find_other_members(self._layout, options):
-                self._replaced.add_directory(layout, self._directories, options, stack)
+                self._replaced = Replaced(self._layout, self._directories, timeout_s, stack)
+            for layout in arguments.find_other_members(others, self._request.directories):
+                self._replaced.add_directory(layout, self._directories, timeout_s, stack)
             for description in descriptions:
                 self._replaced.add_description(description, is_other_member=description.facts.name in others)
             self._check_stopped()
@@ -236,25 +234,26 @@ class Recovery:
         own = find_own_data(self._layout)
         if not descriptions or own is None or is_bbolt(own.backend):
             return descriptions
-        facts = read_copy(own, self._options).facts
+        facts = read_copy(own, self._lock_timeout_s).facts
         for description in descriptions:
             if description.is_about(facts):
                 description.check_matches(facts, own.data_dir)
                 if (name := description.facts.name) in names:
-                    check_source(own, self._options, has_wal_flag=False)
-                    self._directories.append(DirectorySource(name, own, self._options, stack))
+                    check_source(own, self._request.directories.allows_missing_log)
+                    self._directories.append(DirectorySource(name, own, self._lock_timeout_s, stack))
         return [description for description in descriptions if not description.is_about(facts)]
 
     def _open_backup(self, name: str, scratch_dir: Path | None, stack: ExitStack) -> Source | None:
         """Open a snapshot or an archive. Return None for an empty archive that is not needed."""
-        options = self._options
+        sources = self._request.sources
         with errors_of(name):
             if not arguments.is_url(name):
-                path = arguments.path_of(name, options)
-                self._snapshots.append(SnapshotSource(name, path, options, scratch_dir, stack))
-                return self._snapshots[-1]
-            catalog = open_catalog(name, options)
-            if not catalog.timelines and options.text("choose") not in ("", name):
+                path = sources.path_of(name)
+                snapshot = SnapshotSource(name, path, scratch_dir, stack, needs_digest=sources.needs_digest)
+                self._snapshots.append(snapshot)
+                return snapshot
+            catalog = open_catalog(name, sources.access)
+            if not catalog.timelines and not sources.may_choose(name):
                 self._report.warnings.append(
                     f"{name} is empty. If clients may have seen a higher revision than the new member's, "
                     "recover again with a larger --bump-revision"
@@ -263,14 +262,15 @@ class Recovery:
             replaced = self._replaced_source
             self._archives.append(
                 ArchiveSource(
-                    name, catalog, options, self._members_data, replaced, self._rejected, scratch_dir
+                    name, catalog, self._request, self._members_data, replaced, self._rejected, scratch_dir
                 )
             )
             return self._archives[-1]
 
     def _find_login(self, scope: Scope | None, left_out: Mapping[str, int | None]) -> str:
         """Return the name of replaced data that has a login which the result may lack, or ""."""
-        if scope is None or self._replaced is None or self._may_drop_login:
+        may_drop_login = isinstance(self._request, Replace) and self._request.may_drop_login
+        if scope is None or self._replaced is None or may_drop_login:
             return ""
         logins = (old.facts for old in (*self._replaced.latest, *scope.replaced) if old.facts.has_login)
         # A result that has all writes of some data can lack its login only after a later `auth disable`.
@@ -283,7 +283,7 @@ class Recovery:
         variables = {name: os.environ[name] for name in (PASSWORD, PASSWORD_FILE) if name in os.environ}
         password, unusable = image_variables.read_root_password(variables)
         will_have_auth = switch is None and bool(password)
-        if (login or self._options.is_set("require-auth")) and not (has_auth or will_have_auth):
+        if (login or self._request.cluster.requires_auth) and not (has_auth or will_have_auth):
             missing = unusable[0].cause if unusable else f"{PASSWORD} is not set"
             cause = missing if switch is None else "`auth disable` has turned it off"
             remedy = f"To give up any login that {login} has, pass --without-login. " if login else ""
@@ -301,7 +301,7 @@ class Recovery:
         if not loaded.losses:
             return
         name = source.facts.name
-        if not self._options.text("choose"):
+        if not self._request.sources.chosen:
             decision = Decision(Code.SALVAGE, f"{name} is damaged, and salvaging it loses data")
             self._require_choice(decision, {name: loaded.losses})
         source.facts = replace(source.facts, damage=source.facts.damage or "its salvage has lost data")
@@ -319,8 +319,8 @@ class Recovery:
             with errors_of(base.facts.name):
                 try:
                     if base is source:
-                        return source, decision, stack.enter_context(source.load(scratch_dir))
-                    loading = continued(base, source, scratch_dir, decision.shared_index)
+                        return source, decision, stack.enter_context(source.load(scratch_dir, self._request))
+                    loading = continued(base, source, scratch_dir, self._request, decision.shared_index)
                     return source, decision, stack.enter_context(loading)
                 except NotRestorableError as error:
                     if decision.code is not Code.NEWEST:
@@ -338,7 +338,7 @@ class Recovery:
         while True:
             # The search for damage reads all keys, so verify only the sources that would be used. Damage can
             # change the choice, so repeat until the chosen sources are verified.
-            needs_all = decision.chosen is None or self._options.is_set("dry-run")
+            needs_all = decision.chosen is None or self._request.is_dry_run
             needed = [name for name in self._sources if needs_all or name in (decision.chosen, decision.base)]
             if verified.issuperset(needed):
                 break
@@ -380,6 +380,14 @@ class Recovery:
     def _members_data(self) -> list[MemberSource]:
         """The sources that are directories or their descriptions."""
         return [*self._directories, *self._descriptions]
+
+    @property
+    def _other_members(self) -> tuple[str, ...]:
+        return self._request.other_members if isinstance(self._request, Replace) else ()
+
+    @property
+    def _checks_peers(self) -> bool:
+        return isinstance(self._request, Replace) and self._request.checks_peers
 
     @property
     def _replaced_source(self) -> DirectorySource | None:
@@ -426,7 +434,7 @@ class Recovery:
         only if `--choose` names it.
         """
         decision = self._decide_by_writes()
-        requested = self._options.text("choose")
+        requested = self._request.sources.chosen
         if decision.chosen is not None:
             if requested or self._sources[decision.chosen].facts.cluster_id not in self._rejected:
                 return decision
@@ -443,7 +451,7 @@ class Recovery:
         return replace(decision, recommended=None if best.base else best.chosen)
 
     def _decide_by_writes(self) -> Decision:
-        requested = self._options.text("choose")
+        requested = self._request.sources.chosen
         for archive in self._archives:
             name = archive.facts.name
             choice = archive.choice
@@ -478,12 +486,12 @@ class Recovery:
             if isinstance(source, ArchiveSource) and source.choice.doubt:
                 for timeline in source.choice.candidates:
                     flag = f"--timeline={timeline}"
-                    command = arguments.choice_command(self._options, f"--choose={name}", flag)
+                    command = self._request.caller.command_with(f"--choose={name}", flag)
                     choices[f"{name} {flag}"] = Choice(
                         command, source.describe_losses(timeline, self._facts())
                     )
-            elif self._options.text("choose") in ("", name):
-                command = arguments.choice_command(self._options, f"--choose={name}")
+            elif self._request.sources.may_choose(name):
+                command = self._request.caller.command_with(f"--choose={name}")
                 choices[name] = Choice(
                     command, losses.get(name) or describe_losses(source.facts, self._facts())
                 )
@@ -500,16 +508,16 @@ class Recovery:
         scope = Scope(
             self._replaced,
             list(self._sources.values()),
-            arguments.read_cluster(self._options, self._directories, self._replaced).local.peer_urls,
+            arguments.read_cluster(self._request, self._directories, self._replaced).local.peer_urls,
             scratch_dir,
-            checks_peers=not self._options.is_set("skip-peer-check"),
+            checks_peers=self._checks_peers,
         )
         self._report.warnings += scope.warnings
         self._report.show_scope(scope.replaced_names, scope.copied_names, fences=scope.fences)
         return scope
 
     def _check_stopped(self) -> None:
-        if self._replaced is not None and not self._options.is_set("skip-peer-check"):
+        if self._replaced is not None and self._checks_peers:
             check_stopped(self._replaced.members.urls)
 
     def _check_successor(self) -> None:
@@ -527,7 +535,7 @@ class Recovery:
                 f"{directory.facts.name} is fenced, so its cluster was recovered before, and no source has "
                 "the writes and revisions since then"
             )
-            if self._replaced is not None and "bump-revision" not in self._options.given:
+            if self._replaced is not None and self._request.cluster.bump is None:
                 raise CommandError(
                     f"{problem}. Start that cluster and join it, or add its data or its --backup-url as a "
                     f"source. If it is lost for good, pass {SUGGESTED_BUMP}"
@@ -565,7 +573,7 @@ class Recovery:
 
     @property
     def _has_moment(self) -> bool:
-        return not {"revision", "time", "index"}.isdisjoint(self._options.given)
+        return self._request.sources.moment != Moment()
 
     def _omissions(self, chosen: Facts) -> Iterator[str]:
         """Yield the other warnings about data that is not used."""
@@ -592,13 +600,13 @@ class Recovery:
         """
         # Data that is not a source usually causes only a warning. But `--other-member` comes from a script,
         # and nobody reads its warnings before the members start. So that data is checked too.
-        unlisted = self._unlisted if self._options.texts("other-member") else []
+        unlisted = self._unlisted if self._other_members else []
         for source in (*self._members_data, *unlisted):
             other = source.facts
             is_same = other.name == chosen.name or are_related(chosen, other)
-            is_passed_over = source in unlisted or bool(self._options.text("choose"))
+            is_passed_over = source in unlisted or bool(self._request.sources.chosen)
             is_unknown = source.is_restored and other.revision is None and not is_same
-            if is_unknown and is_passed_over and "bump-revision" not in self._options.given:
+            if is_unknown and is_passed_over and self._request.cluster.bump is None:
                 raise CommandError(
                     f"the last revision of {other.name} is unknown, and a restore may have raised it. Pass "
                     f"{SUGGESTED_BUMP}"
@@ -611,15 +619,15 @@ class Recovery:
         chosen.facts = replace(chosen.facts, revision=reached, pending_writes=0)
         self._require_choice(self._decide())
         highest = self._highest_revision()
-        if "bump-revision" in self._options.given:
-            revision = highest + self._options.number("bump-revision")
+        if self._request.cluster.bump is not None:
+            revision = highest + self._request.cluster.bump
         else:
             # Data that was set aside shows that an earlier recovery has begun a cluster one bump above it.
             # That cluster may have served clients and be lost by now, so stay above its revisions too.
             kept = [source for source in (*self._members_data, *self._unlisted) if not source.in_use]
             highest = max([highest, *(source.facts.revision_max + BUMP_MAX for source in kept)])
             revision = highest + default_bump()
-        revision = max(revision, self._options.number("min-revision"))
+        revision = max(revision, self._request.cluster.min_revision)
         if revision > REVISION_MAX // 2:
             raise CommandError(f"revision {revision} would leave too few revisions", EXIT_BAD_ARGUMENTS)
         return revision
@@ -636,11 +644,11 @@ def _merged(windows: Sequence[range]) -> list[range]:
 
 
 @contextmanager
-def _loaded_for_trial(source: Source) -> Iterator[Loaded]:
+def _loaded_for_trial(source: Source, request: Build) -> Iterator[Loaded]:
     with (
         errors_of(source.facts.name),
         tempfile.TemporaryDirectory() as path,
-        source.load(Path(path)) as loaded,
+        source.load(Path(path), request) as loaded,
     ):
         yield loaded
 

@@ -27,7 +27,6 @@ from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendError
 lazy from etcdpy.operations.fencing.records import Record
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.recover.description import DescriptionSource
 lazy from etcdpy.operations.recover.source import MemberSource
 lazy from etcdpy.server.startup.bootstrap import Layout
@@ -74,18 +73,18 @@ class Replaced:
     """
 
     def __init__(
-        self, layout: Layout, listed: Sequence[DirectorySource], options: Options, stack: ExitStack
+        self, layout: Layout, listed: Sequence[DirectorySource], lock_timeout_s: float, stack: ExitStack
     ) -> None:
         self.current: OldData | None = None
         self.source = next((source for source in listed if is_same_place(source.layout, layout)), None)
         if is_bbolt(layout.backend):
-            stack.enter_context(lock_for_reading(layout, options.seconds("timeout")))
-            self.current = _read_etcd(layout, options)
+            stack.enter_context(lock_for_reading(layout, lock_timeout_s))
+            self.current = _read_etcd(layout)
         elif has_member_data(layout):
-            self.source = self.source or DirectorySource(str(layout.data_dir), layout, options, stack)
+            self.source = self.source or DirectorySource(str(layout.data_dir), layout, lock_timeout_s, stack)
             self.current = summarize(self.source)
         self.all = [] if self.current is None else [self.current]
-        self.all += read_copies(layout, options).values()
+        self.all += read_copies(layout, lock_timeout_s).values()
         self._own = find_own_data(layout)
         self._is_in_use = self._own == layout
         self.others: list[OldData] = []
@@ -93,7 +92,7 @@ class Replaced:
         self.other_sources: list[MemberSource] = []
 
     def add_directory(
-        self, layout: Layout, listed: Sequence[DirectorySource], options: Options, stack: ExitStack
+        self, layout: Layout, listed: Sequence[DirectorySource], lock_timeout_s: float, stack: ExitStack
     ) -> None:
         """Add the data directory of another member."""
         own = find_own_data(layout)
@@ -101,11 +100,11 @@ class Replaced:
             source = next((source for source in listed if is_same_place(source.layout, own)), None)
             if source is None and not is_bbolt(own.backend):
                 with _skipping_damage(own):
-                    source = DirectorySource(str(own.data_dir), own, options, stack)
-            self.other_data.append(read_copy(own, options) if source is None else summarize(source))
+                    source = DirectorySource(str(own.data_dir), own, lock_timeout_s, stack)
+            self.other_data.append(read_copy(own, lock_timeout_s) if source is None else summarize(source))
             self.others.append(self.other_data[-1])
             self.other_sources += filter(None, [source])
-        self.others += [read_copy(copy, options) for copy in earlier_copies(layout) if copy != own]
+        self.others += [read_copy(copy, lock_timeout_s) for copy in earlier_copies(layout) if copy != own]
 
     def add_description(self, source: DescriptionSource, *, is_other_member: bool) -> None:
         """Add the copies of a described member. Its data counts too, as a source's or as another member's."""
@@ -143,17 +142,17 @@ class Replaced:
         ]
 
 
-def read_copies(layout: Layout, options: Options) -> dict[str, OldData]:
+def read_copies(layout: Layout, lock_timeout_s: float) -> dict[str, OldData]:
     """Return what can be read of a member's earlier copies, by name and newest first."""
-    return {copy.data_dir.name: read_copy(copy, options) for copy in earlier_copies(layout)}
+    return {copy.data_dir.name: read_copy(copy, lock_timeout_s) for copy in earlier_copies(layout)}
 
 
-def read_current(layout: Layout, options: Options) -> OldData | None:
+def read_current(layout: Layout, lock_timeout_s: float) -> OldData | None:
     """Return what can be read of a stopped member's data, however damaged. None if it has no data."""
     if not has_member_data(layout):
         return None
-    with lock_for_reading(layout, options.seconds("timeout")):
-        return read_copy(layout, options)
+    with lock_for_reading(layout, lock_timeout_s):
+        return read_copy(layout, lock_timeout_s)
 
 
 def is_same_place(first: Layout, second: Layout) -> bool:
@@ -171,15 +170,15 @@ def summarize(source: DirectorySource) -> OldData:
     )
 
 
-def read_copy(layout: Layout, options: Options) -> OldData:
+def read_copy(layout: Layout, lock_timeout_s: float) -> OldData:
     """Return what can be read of data that no member uses."""
     name = str(layout.data_dir)
     data = OldData(Facts(name, SourceKind.DIRECTORY), OldMembers())
     with _skipping_damage(layout), ExitStack() as stack:
         if is_bbolt(layout.backend):
-            data = _read_etcd(layout, options)
+            data = _read_etcd(layout)
         else:
-            data = summarize(DirectorySource(name, layout, options, stack))
+            data = summarize(DirectorySource(name, layout, lock_timeout_s, stack))
     return data
 
 
@@ -196,7 +195,7 @@ def _skipping_damage(layout: Layout) -> Iterator[None]:
         sys.stderr.write(printable(f"Warning: cannot read all of {layout.data_dir}: {cause}") + "\n")
 
 
-def _read_etcd(layout: Layout, options: Options) -> OldData:
+def _read_etcd(layout: Layout) -> OldData:
     members = OldMembers()
     member = None
     facts = Facts(str(layout.data_dir), SourceKind.DIRECTORY)
@@ -206,9 +205,8 @@ def _read_etcd(layout: Layout, options: Options) -> OldData:
         ids = tail.identity
         facts = replace(facts, cluster_id=ids.cluster_id, member_id=ids.member_id, committed=tail.committed)
         member = next((record for record in tail.members if record.id == tail.identity.member_id), None)
-    without_hash = replace(options, values={**options.values, "skip-hash-check": True})
     with _skipping_damage(layout), ExitStack() as stack:
-        database = SnapshotSource(str(layout.backend), layout.backend, without_hash, None, stack)
+        database = SnapshotSource(str(layout.backend), layout.backend, None, stack, needs_digest=False)
         facts = replace(facts, revision=database.facts.revision, has_login=database.facts.has_login)
         stored = database.read_members(None)
         members = OldMembers(stored.ids | members.ids, stored.peer_urls | members.peer_urls)

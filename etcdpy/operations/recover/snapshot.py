@@ -32,8 +32,8 @@ from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.recover.directory import DirectorySource
+lazy from etcdpy.operations.recover.requests import Build
 lazy from etcdpy.server.core.state import State
 
 # The log that continues a snapshot must have written this many of its newest records.
@@ -44,10 +44,8 @@ class SnapshotSource(Source):
     """A file that `snapshot restore` accepts. It stays open, because a pipe can be read only once."""
 
     def __init__(
-        self, name: str, path: Path, options: Options, scratch_dir: Path | None, stack: ExitStack
+        self, name: str, path: Path, scratch_dir: Path | None, stack: ExitStack, *, needs_digest: bool
     ) -> None:
-        super().__init__(options)
-        needs_digest = not options.is_set("skip-hash-check")
         opened = open_backup(path, needs_digest=needs_digest, needs_all_writes=True, directory=scratch_dir)
         self._file = stack.enter_context(ExitStack())
         try:
@@ -111,11 +109,11 @@ class SnapshotSource(Source):
         return self._members
 
     @contextmanager
-    def load(self, scratch_dir: Path) -> Iterator[Loaded]:
+    def load(self, scratch_dir: Path, request: Build) -> Iterator[Loaded]:
         warnings = list(alarm_warnings(self._contents.items(Bucket.ALARM)))
 
         def describe(output: IO[str], _revision: int) -> None:
-            if self.is_json:
+            if request.caller.is_json:
                 json.dump({"warnings": warnings}, output, separators=(",", ":"))
             else:
                 output.write(f"Restored revision {self.facts.revision}.\n")

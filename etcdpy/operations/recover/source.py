@@ -9,9 +9,9 @@ lazy from pathlib import Path
 
 lazy from etcdpy.operations.backup.archiver.notes import Place
 lazy from etcdpy.operations.fencing.records import Record
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.recover.facts import Facts, Fingerprint
 lazy from etcdpy.operations.recover.old_members import OldMembers
+lazy from etcdpy.operations.recover.requests import Build
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.server.core.state import State
 lazy from etcdpy.state.mvcc.key_index import Row
@@ -41,10 +41,6 @@ class Source(ABC):
 
     facts: Facts
 
-    def __init__(self, options: Options) -> None:
-        self.options = options
-        self.is_json = options.text("write-out") == "json"
-
     def highest_revision(self) -> int:
         """Return the highest revision that the source's clients are known to have seen."""
         return self.facts.revision_max
@@ -62,7 +58,7 @@ class Source(ABC):
         """Return the members that may still have data of this source's cluster."""
 
     @abstractmethod
-    def load(self, scratch_dir: Path) -> AbstractContextManager[Loaded]:
+    def load(self, scratch_dir: Path, request: Build) -> AbstractContextManager[Loaded]:
         """Yield this source's data, without using another source."""
 
     @abstractmethod

@@ -16,8 +16,9 @@ Limits:
 - Releases before 0.4.0 wrote no checksums, so only a complete log reveals a changed value in their databases.
 - The new volume needs space for two copies of the current keys, the log, and an index of the old records.
 
-Read `source` first, then `rebuild`.
+Read `request` first, then `rebuild`.
 
+    request     what the command asks for, and the writing of the new member
     source      the checks of the damaged directory, and the scratch database
     rebuild     the steps, and the choice between the database and a replay of the whole log
     log         reading a log with holes, and the raft snapshots

@@ -1,16 +1,17 @@
 """Checks and opens the source of a salvage, for the commands `salvage` and `recover`."""
 
 import sqlite3
+import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
-from pathlib import Path
 from typing import IO, Final
+lazy from pathlib import Path
 
 from etcdpy.foundation.paths import is_directory
 from etcdpy.foundation.text_input import read_password_file
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
 from etcdpy.operations.offline.data_directory import resolve_layout
-from etcdpy.operations.offline.database import REVISION_MAX, require_exists
+from etcdpy.operations.offline.database import require_exists
 from etcdpy.operations.offline.new_member import MemberData, alarm_warnings, data_of
 from etcdpy.operations.offline.revision_bump import SUGGESTED_BUMP
 from etcdpy.operations.salvage.rebuild import Rebuilt, rebuilt
@@ -19,10 +20,8 @@ from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
 from etcdpy.state.auth import passwords
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.server.startup.bootstrap import Layout
 
-WRITERS: Final = {"simple": write_text, "json": write_json}
 _SCRATCH_CACHE_KIB: Final = 32 << 10
 _SCRATCH_SETTINGS: Final = (
     "locking_mode = EXCLUSIVE",
@@ -30,22 +29,20 @@ _SCRATCH_SETTINGS: Final = (
     "synchronous = OFF",
     f"cache_size = -{_SCRATCH_CACHE_KIB}",
 )
-
-# A longer report waits in the new directory, because the machine may have no temporary one.
-REPORT_MEMORY_BYTES = 1 << 20
+_REPORT_MEMORY_BYTES: Final = 1 << 20
 
 
 @contextmanager
 def salvaged_data(
-    source: Layout, scratch_dir: Path, options: Options
+    source: Layout, scratch_dir: Path, root_password_file: str, bump: int | None
 ) -> Iterator[tuple[Rebuilt, MemberData]]:
-    """Yield what is intact in a data directory."""
-    root_hash = read_root_password(options.text("root-password-file"))
+    """Yield what is intact in a data directory. If its last revision is lost, the caller needs a `bump`."""
+    root_hash = read_root_password(root_password_file)
     with (
         _scratch_database(scratch_dir / "scratch.db") as scratch,
         rebuilt(source, scratch, scratch_dir, root_hash) as salvaged,
     ):
-        if salvaged.has_lost_bump and "bump-revision" not in options.given:
+        if salvaged.has_lost_bump and bump is None:
             raise CommandError(
                 "the last revision is unknown, and an earlier restore or salvage may have raised it far "
                 f"above {salvaged.highest_revision}, the highest one found. Pass "
@@ -56,28 +53,28 @@ def salvaged_data(
             yield salvaged, data
 
 
-def write_report(salvaged: Rebuilt, options: Options, output: IO[str], revision: int) -> None:
+def write_report(salvaged: Rebuilt, data_dir: Path, output: IO[str], revision: int, *, is_json: bool) -> None:
     keys = salvaged.state.store.range(b"\0", b"\0", count_only=True).count
-    write = WRITERS[options.text("write-out")]
-    write(output, salvaged.report, Result(Path(options.text("data-dir")), keys, revision))
+    write = write_json if is_json else write_text
+    write(output, salvaged.report, Result(data_dir, keys, revision))
 
 
-def check_bump(options: Options) -> None:
-    if "bump-revision" in options.given and not 0 < options.number("bump-revision") <= REVISION_MAX // 4:
-        raise CommandError(f"--bump-revision must be between 1 and {REVISION_MAX // 4}", EXIT_BAD_ARGUMENTS)
+def spooled_report(directory: Path) -> IO[str]:
+    """Return a buffer for a report. A long one spills into `directory`, as the machine may have no /tmp."""
+    return tempfile.SpooledTemporaryFile(_REPORT_MEMORY_BYTES, "w+", encoding="utf-8", dir=str(directory))
 
 
-def check_source(source: Layout, options: Options, *, has_wal_flag: bool) -> None:
+def check_source(source: Layout, allows_missing_log: bool, *, has_separate_log: bool = False) -> None:
     """Raise CommandError unless this is a data directory whose log is present or may be missing."""
     require_exists(source.data_dir)
     # During an exchange, the kept copy is as incomplete as the member itself.
     if reason := unfinished_exchange(resolve_layout(str(source.snap_dir.absolute().parent.parent), "")):
         raise CommandError(reason)
-    if has_wal_flag and not wal.exists(source.wal_dir):
+    if has_separate_log and not wal.exists(source.wal_dir):
         raise CommandError(f"--from-wal-dir: {source.wal_dir} holds no log")
     if not is_directory(source.snap_dir) and not is_directory(source.wal_dir):
         raise CommandError(f"{source.data_dir} is not a data directory: it has no member/snap and no log")
-    if not wal.exists(source.wal_dir) and not options.is_set("allow-missing-log"):
+    if not wal.exists(source.wal_dir) and not allows_missing_log:
         raise CommandError(
             f"{source.wal_dir} holds no log, so writes would be lost. If the member has a --wal-dir, pass "
             "it as --from-wal-dir. If the log is lost, pass --allow-missing-log"

@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from etcdpy.commands.utl import live_keys
+from etcdpy.operations.offline import live_keys
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.bolt import write_snapshot

@@ -2,7 +2,7 @@
 
 import pytest
 
-from etcdpy.commands.utl.import_export import UNCOMMITTED, _commit_if_only_voter
+from etcdpy.operations.offline.conversion import UNCOMMITTED, _commit_if_only_voter
 from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.offline.stopped_member import StoppedMember, read_member
 from etcdpy.operations.offline.unflushed import UNCHECKED, UNFLUSHED
@@ -85,7 +85,7 @@ def test_export_warns_of_entries_that_it_cannot_mark_as_committed(utl, tmp_path,
         member.entries.append(raft_pb2.Entry(Index=last.Index + 1, Term=last.Term, Data=b"request"))
         return member
 
-    monkeypatch.setattr("etcdpy.commands.utl.import_export.read_member", read_with_one_more_entry)
+    monkeypatch.setattr("etcdpy.operations.offline.conversion.read_member", read_with_one_more_entry)
     add = pb.MemberAddRequest(peerURLs=["http://127.0.0.1:1"])
     assert UNCOMMITTED in export_after_kill(utl, tmp_path, "exported", add).errors
 

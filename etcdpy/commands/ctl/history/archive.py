@@ -10,6 +10,7 @@ from collections import deque
 from functools import partial
 from typing import Final
 
+from etcdpy.commands.commandline.archive_flags import read_cluster_archive
 from etcdpy.commands.ctl.rollback.archive import UNCONFIRMED, require_named
 from etcdpy.operations.backup.catalog import TimelineCatalog, time_text
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, WrongKeyError
@@ -67,7 +68,9 @@ class ArchiveSearch:
         self._history = history
         self._cluster = cluster
         self._current = history.header().revision
-        self._lineage = find_lineage(history, options, lambda own: _end_of(own).revision >= self._current)
+        self._lineage = find_lineage(
+            history, read_cluster_archive(options), lambda own: _end_of(own).revision >= self._current
+        )
         self._timeline = self._lineage.own  # the one that is being searched
         self._options = options
         self._limit = limit

@@ -12,11 +12,11 @@ from etcdpy.commands.ctl.kube.in_history import add_advice
 from etcdpy.commands.ctl.rollback.request import Target, check_selection, continuing_command
 from etcdpy.tools.history.cluster import ClusterChanges
 from etcdpy.tools.history.keys import History
+lazy from etcdpy.commands.commandline.archive_flags import read_time
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.history.archive import search_archive
 lazy from etcdpy.commands.ctl.rollback.archive import archive_errors
 lazy from etcdpy.operations.invocation.options import Options
-lazy from etcdpy.operations.invocation.time_flags import read_time
 lazy from etcdpy.tools.history.changes import Findings
 
 

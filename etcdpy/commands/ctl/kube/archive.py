@@ -3,12 +3,12 @@
 from collections.abc import Callable, Generator
 from functools import partial
 
+from etcdpy.commands.commandline.archive_flags import read_cluster_archive, read_time
 from etcdpy.commands.ctl.history.archive import ArchiveSearch
 from etcdpy.commands.ctl.rollback.archive import archive_errors, read_selected
 from etcdpy.operations.backup.moments import Moment
 from etcdpy.operations.backup.store_reader import StoreReader
 from etcdpy.operations.invocation.progress import Progress
-from etcdpy.operations.invocation.time_flags import read_time
 from etcdpy.operations.past import find_lineage
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.client import CommandClient
@@ -35,7 +35,9 @@ def search_deletions(
 def read_archived(history: History[CommandClient], timeline_id: str, revision: int) -> Generator[KeyValue]:
     """Yield the selected keys at a revision of a timeline that `search_deletions` has verified."""
     with archive_errors():
-        lineage = find_lineage(history, history.client.options, lambda _: True, timeline_id)
+        lineage = find_lineage(
+            history, read_cluster_archive(history.client.options), lambda _: True, timeline_id
+        )
         timeline = lineage.timeline_at(Moment(revision=revision))
         with (
             replayed(timeline, Moment(revision=revision), progress=Progress) as replay,

@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from etcdpy.commands.commandline.archive_flags import read_cluster_archive, read_time
 from etcdpy.commands.ctl.rollback.request import Target
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 from etcdpy.operations.backup.catalog import TimelineCatalog, time_text
@@ -14,7 +15,7 @@ from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.store_reader import StoreReader
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
 from etcdpy.operations.invocation.progress import Progress
-from etcdpy.operations.invocation.time_flags import certain_revision, read_time
+from etcdpy.operations.offline.archives import certain_revision
 from etcdpy.operations.past import ArchivedKeys, find_moment, refusing_other_history
 from etcdpy.tools.history.evidence import SAMPLE_KEYS, check_keys
 lazy from etcdpy.operations.backup.replay import Replay, replayed  # requires Unix
@@ -39,7 +40,7 @@ def open_archive(history: History, options: Options, revision: int) -> Iterator[
             moment = Moment(revision=revision)
         current = history.header().revision
         moment = replace(moment, cluster_revision=current)
-        lineage = find_moment(history, options, moment, current)
+        lineage = find_moment(history, read_cluster_archive(options), moment, current)
         timeline = lineage.own
         with refusing_other_history(timeline):
             target = certain_revision(choose_files(lineage.timeline_at(moment), moment), "to-rev")

@@ -3,8 +3,7 @@
 inspection      `backup list` and `backup verify`
 restore         `backup restore`: point-in-time recovery into a new member's data directory
 export          `backup export`: a point-in-time snapshot file
-outcome         the contents and the report of a replay, for `restore` and `export`
-flags           the archive, the recovery target and the output format
+result          prints the result, as text or JSON
 """
 
 from collections.abc import Sequence

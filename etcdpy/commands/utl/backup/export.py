@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from etcdpy.api.v2.extension import store_of
+from etcdpy.commands.commandline.archive_flags import read_access, read_moment, read_timeline_id
 from etcdpy.commands.utl.backup.result import write_result
 from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.paths import is_taken
@@ -16,8 +17,7 @@ from etcdpy.operations.backup.moments import choose_files
 from etcdpy.operations.backup.replay import Replay, replayed
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress, file_progress
-from etcdpy.operations.invocation.time_flags import certain_revision
-from etcdpy.operations.offline.archive_flags import open_catalog, read_moment, read_timeline_id
+from etcdpy.operations.offline.archives import certain_revision, open_catalog
 from etcdpy.operations.offline.replay_outcome import bump_to, contents_of, describe_replay, safe_revision
 from etcdpy.storage import bolt
 lazy from etcdpy.operations.invocation.options import Options
@@ -28,7 +28,7 @@ def export(arguments: Sequence[str], options: Options) -> None:
     target = Path(arguments[1])
     moment = read_moment(options)
     _require_absent(target)
-    catalog = open_catalog(arguments[0], options)
+    catalog = open_catalog(arguments[0], read_access(options))
     timeline = catalog.choose_timeline(read_timeline_id(options))
     if moment.time_ns is not None:
         certain_revision(choose_files(timeline, moment), "revision")

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterator, Sequence
 
+from etcdpy.commands.commandline.archive_flags import read_access, read_timeline_id
 from etcdpy.commands.commandline.table import table_text
 from etcdpy.commands.utl.backup.result import write_result
 from etcdpy.foundation.durations import NANOSECONDS, duration_text
@@ -13,7 +14,7 @@ from etcdpy.operations.backup.verification import verify_timeline
 from etcdpy.operations.backup.workspace import workspace
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
-from etcdpy.operations.offline.archive_flags import open_catalog, read_timeline_id
+from etcdpy.operations.offline.archives import open_catalog
 lazy from etcdpy.operations.invocation.options import Options
 
 COLUMNS = ("timeline", "cluster", "first revision", "last revision", "first time", "last time", "then")
@@ -21,7 +22,7 @@ COLUMNS = ("timeline", "cluster", "first revision", "last revision", "first time
 
 def list_archive(arguments: Sequence[str], options: Options) -> None:
     """Print the timelines, oldest first, with the revisions and times that can be restored."""
-    catalog = open_catalog(arguments[0], options)
+    catalog = open_catalog(arguments[0], read_access(options))
     for timeline in _all_timelines(catalog):
         timeline.check_sizes()
     listed = [(timeline, timeline.spans()) for timeline in catalog.timelines]
@@ -36,7 +37,7 @@ def list_archive(arguments: Sequence[str], options: Options) -> None:
 
 def verify(arguments: Sequence[str], options: Options) -> None:
     """Verify all timelines, or the one in `--timeline`. Fail if any file is damaged or a replay fails."""
-    catalog = open_catalog(arguments[0], options)
+    catalog = open_catalog(arguments[0], read_access(options))
     timeline_id = read_timeline_id(options)
     timelines = _all_timelines(catalog) if timeline_id is None else [catalog.choose_timeline(timeline_id)]
     if all(timeline.is_empty for timeline in timelines):

@@ -12,18 +12,18 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from etcdpy.commands.commandline.archive_flags import read_access, read_moment, read_timeline_id
 from etcdpy.commands.utl.backup.result import write_result
+from etcdpy.commands.utl.flag_values import read_member_flags
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog, time_text
 from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.replay import Replay, replayed
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.operations.invocation.progress import Progress
-from etcdpy.operations.invocation.time_flags import certain_revision
-from etcdpy.operations.offline.archive_flags import open_catalog, read_moment, read_timeline_id
+from etcdpy.operations.offline.archives import certain_revision, open_catalog
 from etcdpy.operations.offline.data_directory import create_data_directory
 from etcdpy.operations.offline.database import REVISION_MAX
-from etcdpy.operations.offline.new_cluster import read_member_flags
 from etcdpy.operations.offline.new_member import data_of, write_new_member
 from etcdpy.operations.offline.replay_outcome import backup_notes, describe_replay, safe_revision
 from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
@@ -46,7 +46,7 @@ def restore(arguments: Sequence[str], options: Options) -> None:
         _demand_explicit_flags(url, moment, options)
     _, layout = read_member_flags(options)
     with create_data_directory(layout) as staging:
-        catalog = open_catalog(url, options)
+        catalog = open_catalog(url, read_access(options))
         timeline = catalog.choose_timeline(read_timeline_id(options))
         if moment.index is None or moment.revision is not None:  # fail before a long replay
             chosen = certain_revision(choose_files(timeline, moment), "revision")
@@ -90,7 +90,7 @@ def restore(arguments: Sequence[str], options: Options) -> None:
 
 def _demand_explicit_flags(url: str, moment: Moment, options: Options) -> None:
     """Print an explicit restore command for each member, then raise CommandError."""
-    catalog = open_catalog(url, options)
+    catalog = open_catalog(url, read_access(options))
     timeline = catalog.choose_timeline(read_timeline_id(options))
     choice = choose_files(timeline, moment)
     if not choice.revision:

@@ -1,4 +1,4 @@
-"""The command `migrate`: sets the storage version in the database of a stopped etcd or etcdpy member.
+"""Sets the storage version in the database of a stopped etcd or etcdpy member, for `etcdpyutl migrate`.
 
 etcd's schema versions differ only in the row `meta/storageVersion`, which etcd 3.5 databases lack. A
 downgrade is refused if the older version cannot read every log entry after the last Raft snapshot. `--force`
@@ -8,14 +8,12 @@ A running etcdpy member derives its storage version from the cluster version, so
 overwritten when the member next starts.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.commands.commandline.go_text import parse_int
-from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
-from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.offline.database import (
     is_lmdb,
     open_bbolt,
@@ -34,7 +32,6 @@ from etcdpy.server.snapshots import FIRST_WITH_STORAGE_VERSION, STORAGE_VERSION,
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.cluster.version import Version
 from etcdpy.storage.backend import Bucket, explained
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.raft_pb2 import Entry as WireEntry
 lazy from etcdpy.server.startup.bootstrap import Layout
 
@@ -42,12 +39,10 @@ OLDEST = Version(3, 5)
 NEWEST = Version.parse(ETCD_VERSION).without_patch
 
 
-def migrate(arguments: Sequence[str], options: Options) -> None:
-    """Migrate the database of a data directory to the storage version `--target-version`."""
-    target = _parse_target(options.text("target-version"))
-    layout = resolve_layout(options.text("data-dir"), "")
+def migrate_storage(layout: Layout, target: Version, lock_timeout_s: float, *, is_forced: bool) -> None:
+    """Migrate the database of a data directory to a storage version. Raises CommandError."""
     require_exists(layout.backend)
-    with lock_data_directory(layout, options.seconds("timeout")) as unlock, explained(layout.backend):
+    with lock_data_directory(layout, lock_timeout_s) as unlock, explained(layout.backend):
         current = _read_version(layout.backend)
         if current == target:
             log_info("storage version up-to-date", storage_version=current.short)
@@ -57,7 +52,7 @@ def migrate(arguments: Sequence[str], options: Options) -> None:
             if target < current:
                 _check_log(layout, target)
         except CommandError as fault:
-            if not options.is_set("force"):
+            if not is_forced:
                 raise
             log_info("normal migrate failed, trying with force", error=str(fault))
             _write_version(layout.backend, target, unlock)
@@ -69,19 +64,6 @@ def migrate(arguments: Sequence[str], options: Options) -> None:
         _write_version(layout.backend, target, unlock)
         for step in steps:
             log_info("updated storage version", new_storage_version=step)
-
-
-def _parse_target(text: str) -> Version:
-    if text.count(".") != 1:
-        raise CommandError(f'wrong target version format, expected "X.Y", got "{text}"', EXIT_BAD_ARGUMENTS)
-    with value_errors("failed to parse target version: {}"):
-        major, minor = (parse_int(part, 10) for part in text.split("."))
-    version = Version(major, minor)
-    if version < OLDEST:
-        raise CommandError(
-            f'target version "{text}" not supported. Minimal "{OLDEST.short}"', EXIT_BAD_ARGUMENTS
-        )
-    return version
 
 
 def _plan_steps(current: Version, target: Version) -> list[Version]:

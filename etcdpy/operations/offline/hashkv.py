@@ -1,4 +1,4 @@
-"""The command `hashkv`: computes the HashKV that a running member with this database would return.
+"""Computes the HashKV that a running member with this database would return.
 
 HashKV excludes records that compaction may already have deleted on another member. A record at or below the
 compacted revision is included only if it is its key's newest record as of the hashed revision. For a
@@ -6,13 +6,11 @@ compacted backup, finding those records takes an extra pass that holds all keys 
 """
 
 import os
-from collections.abc import Sequence
-from pathlib import Path
+lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError
 from google_crc32c import extend
 
-from etcdpy.commands.utl.output import ResultValue, check_format, print_result
 from etcdpy.foundation.paths import is_file
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.offline.backup_file import open_backup
@@ -25,32 +23,19 @@ from etcdpy.state.mvcc.compaction import FINISHED, NOTHING_COMPACTED, SCHEDULED
 from etcdpy.state.mvcc.hash import HashKV
 from etcdpy.state.mvcc.records import REVISION_BYTES, is_tombstone, main_of
 from etcdpy.storage.backend import NAMES, Bucket, explained
-lazy from etcdpy.operations.invocation.options import Options
 
 COMPACTED = "mvcc: required revision has been compacted"
 FUTURE_REVISION = "mvcc: required revision is a future revision"
 
 
-def hashkv(arguments: Sequence[str], options: Options) -> None:
-    """Print the hash of a snapshot, or of a stopped etcd or etcdpy member's database."""
-    check_format(options.text("write-out"))
-    path = Path(arguments[0])
-    revision = options.number("rev")
+def hash_file(path: Path, revision: int, lock_timeout_s: float) -> HashKV:
+    """Return the hash of a snapshot, or of a stopped etcd or etcdpy member's database. 0 means the latest."""
     require_exists(path)
-    with lock_database(path, options.seconds("timeout")):
+    with lock_database(path, lock_timeout_s):
         if _has_usable_index(path):
-            result = _hash_lmdb(path, revision)
-        else:
-            with open_backup(path) as contents:
-                result = hash_contents(contents, revision)
-    revision = result.revision
-    compacted = result.compact_revision
-    values = (
-        ResultValue("hash", str(result.hash), "Hash", "hash", result.hash),
-        ResultValue("hash revision", str(revision), "Hash revision", "hashRevision", revision),
-        ResultValue("compact revision", str(compacted), "Compact revision", "compactRevision", compacted),
-    )
-    print_result(values, options.text("write-out"))
+            return _hash_lmdb(path, revision)
+        with open_backup(path) as contents:
+            return hash_contents(contents, revision)
 
 
 def _has_usable_index(path: Path) -> bool:

@@ -1,4 +1,4 @@
-"""The commands `import` and `export`, which convert a stopped member from etcd to etcdpy and back.
+"""Converts a stopped member from etcd to etcdpy and back.
 
 The conversion keeps the member and cluster ids, the term and vote, and all log entries that the member may
 have acknowledged. The member therefore rejoins its cluster as if it had been restarted. The new log starts at
@@ -7,7 +7,7 @@ receives a snapshot, as it would after any log compaction.
 """
 
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from itertools import takewhile
@@ -24,7 +24,6 @@ from etcdpy.operations.offline.data_directory import (
     create_data_directory,
     create_log,
     finish_log,
-    resolve_layout,
 )
 from etcdpy.operations.offline.database import (
     Position,
@@ -44,7 +43,6 @@ from etcdpy.operations.offline.stopped_member import (
     read_member,
     replay_membership,
 )
-from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft.messages import ConfState, EntryType, HardState, Snapshot
 from etcdpy.server.snapshots import (
     CONSISTENT_INDEX,
@@ -56,10 +54,9 @@ from etcdpy.server.snapshots import (
 from etcdpy.state.cluster.member import encode_member
 from etcdpy.state.cluster.membership import CLUSTER_VERSION_KEY, DOWNGRADE_KEY, Membership
 from etcdpy.state.cluster.v2_format import ClusterState, dump_store
-from etcdpy.state.cluster.version import MIN_CLUSTER_VERSION, BadVersion, Version
+from etcdpy.state.cluster.version import MIN_CLUSTER_VERSION, Version
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, Backend, Bucket, Reader, explained
-lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.server.startup.bootstrap import Layout
 
 # Older members panic when they apply the entries in which etcdpy publishes versions and attributes.
@@ -70,13 +67,12 @@ UNCOMMITTED = (
 )
 
 
-def import_member(arguments: Sequence[str], options: Options) -> None:
+def import_member(source: Layout, target: Layout, lock_timeout_s: float) -> None:
     """Convert the data directory of a stopped etcd member into a new etcdpy data directory."""
-    source, target = _read_options("import", arguments, options)
     path = _database_of(source)
     if is_lmdb(path):
         raise CommandError(f"{path} is a database of etcdpy already")
-    with lock_database(path, options.seconds("timeout")):
+    with lock_database(path, lock_timeout_s):
         member = read_member(source)
         with _open_bbolt_database(source, path, member) as reader:
             position = _applied_position(member, *_stored_position(reader))
@@ -88,19 +84,12 @@ def import_member(arguments: Sequence[str], options: Options) -> None:
     log_info("imported member", **_log_fields(member, position, target))
 
 
-def export_member(arguments: Sequence[str], options: Options) -> None:
+def export_member(source: Layout, target: Layout, target_version: Version, lock_timeout_s: float) -> None:
     """Convert the data directory of a stopped etcdpy member into a new etcd data directory."""
-    source, target = _read_options("export", arguments, options)
-    try:
-        target_version = Version.parse(options.text("target-version") + ".0")
-    except BadVersion as error:
-        raise CommandError(f"invalid target version; expected a version such as 3.5: {error}") from error
-    if target_version > Version.parse(ETCD_VERSION).without_patch:
-        raise CommandError(f'target version "{target_version.short}" not supported')
     path = _database_of(source)
     if not is_lmdb(path):
         raise CommandError(f"{path} is not a database of etcdpy")
-    with lock_data_directory(source, options.seconds("timeout")), explained(path):
+    with lock_data_directory(source, lock_timeout_s), explained(path):
         member = read_member(source)
         position = _export(source, path, target, member, target_version)
     log_info("exported member", **_log_fields(member, position, target))
@@ -129,13 +118,6 @@ def _warn_about_old_peers(members: ClusterState, version: Version | None) -> Non
             f"etcd {version.short} crashes in a cluster with etcdpy; "
             "stop and convert all members before you start one"
         )
-
-
-def _read_options(verb: str, arguments: Sequence[str], options: Options) -> tuple[Layout, Layout]:
-    if arguments:
-        raise CommandError(f"{verb} takes no arguments; use --from for the source directory")
-    source = resolve_layout(options.text("from"), options.text("from-wal-dir"))
-    return source, resolve_layout(options.text("data-dir"), options.text("wal-dir"))
 
 
 def _log_fields(member: StoppedMember, position: Position, target: Layout) -> dict[str, object]:

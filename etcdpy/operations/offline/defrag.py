@@ -1,14 +1,13 @@
-"""The command `defrag`: rewrites the database of a stopped member without its free pages."""
+"""Rewrites the database of a stopped member without its free pages."""
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 lazy from pathlib import Path
 
 from etcdpy.foundation.durations import duration_text
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import file_progress
-from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.offline.database import is_lmdb, open_lmdb, require_exists, rewrite_bbolt
 from etcdpy.operations.offline.lock import lock_data_directory
 from etcdpy.operations.offline.log_lines import log_info, os_error_text
@@ -17,19 +16,18 @@ from etcdpy.proto.sizes import human_bytes
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import BackendError, explained
 from etcdpy.storage.backend.replacement import COPY_SUFFIX
-lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.server.startup.bootstrap import Layout
 
 
-def defrag(arguments: Sequence[str], options: Options) -> None:
+def defragment(layout: Layout, lock_timeout_s: float) -> None:
     """Rewrite the database of a data directory and log how its size has changed."""
-    layout = resolve_layout(options.text("data-dir"), "")
     path = layout.backend
     started = time.monotonic()
     try:
         require_exists(path)
-        with lock_data_directory(layout, options.seconds("timeout")) as unlock, explained(path):
+        with lock_data_directory(layout, lock_timeout_s) as unlock, explained(path):
             log_info("defragmenting", path=path)
-            before, after = _defragment(path, unlock)
+            before, after = _rewrite(path, unlock)
     except (CommandError, BackendError, bolt.BoltError, OSError) as error:
         reason = os_error_text(error) if isinstance(error, OSError) else str(error)
         raise CommandError(f"Failed to defragment etcd data[{layout.data_dir}] ({reason})") from error
@@ -43,7 +41,7 @@ def defrag(arguments: Sequence[str], options: Options) -> None:
     )
 
 
-def _defragment(path: Path, unlock: Callable[[], None]) -> tuple[int, int]:
+def _rewrite(path: Path, unlock: Callable[[], None]) -> tuple[int, int]:
     """Rewrite a database. Return its size in bytes before and after."""
     if not is_lmdb(path):
         before = path.stat().st_size
