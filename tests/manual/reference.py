@@ -3,7 +3,7 @@
 from itertools import groupby
 from pathlib import Path
 
-from etcdpy.commands.commandline.help import flag_lines
+from etcdpy.commands.commandline.help import flag_lines, form_lines
 from etcdpy.commands.ctl import commands as ctl
 from etcdpy.commands.proxy.gateway import GATEWAY
 from etcdpy.commands.proxy.grpc_proxy import GRPC_PROXY
@@ -97,6 +97,7 @@ def _commands(command, level=2):
     yield f"{'#' * level} {command.path}"
     examples = f"Examples:\n{command.example}" if command.example else ""
     flags = "\n".join(flag_lines(command.flags)) if command.flags else ""
+    flags = "\n".join(form_lines(command)).lstrip() or flags
     yield _purpose(command)
     long = "" if command.short.startswith(command.long) else command.long
     if texts := [text.rstrip() for text in (command.usage, long, flags, examples) if text]:

@@ -30,7 +30,9 @@ def usage_text(root: Command, command: Command) -> str:
     if command.example:
         lines += ["", "Examples:", command.example]
     lines += _subcommand_lines(root, command)
-    own = () if command.has_hidden_flags else (*command.flags, help_flag(command))
+    lines += form_lines(command)
+    listed = () if command.forms else command.flags
+    own = () if command.has_hidden_flags else (*listed, help_flag(command))
     inherited = [flag for group in _groups_with_visible_flags(root, command) for flag in group.flags]
     for title, flags in (("Flags:", own), ("Global Flags:", inherited)):
         if flags:
@@ -88,6 +90,13 @@ def _groups_with_visible_flags(root: Command, command: Command) -> Iterator[Comm
     for group in reversed(above):
         if group is not command and not group.has_hidden_flags:
             yield group
+
+
+def form_lines(command: Command) -> Iterator[str]:
+    """Yield a section for each form of a command, with only that form's flags."""
+    flags = {flag.name: flag for flag in command.flags}
+    for form in command.forms:
+        yield from ("", form.heading, *flag_lines([flags[name] for name in form.flag_names]))
 
 
 def flag_lines(flags: Sequence[Flag]) -> list[str]:

@@ -86,6 +86,14 @@ class Flag:
 
 
 @dataclass(frozen=True, slots=True)
+class Form:
+    """One way to use a command: a heading for its help page, and the names of the flags to list below it."""
+
+    heading: str
+    flag_names: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
 class Command:
     """A command that runs a function, or a group of subcommands.
 
@@ -97,6 +105,7 @@ class Command:
         parents: names of the program and of the groups above the command.
         title: section of the parent's help page that lists the command.
         titles: sections of the command's own help page, in order.
+        forms: if there are any, the help page lists the flags by form. Parsing ignores them.
         has_hidden_flags: whether help pages omit the command's flags.
         is_addition: whether only etcdpy has the command. An abbreviation prefers etcd's commands. Such a
             group fails on an unknown subcommand, where etcd's groups print their help and succeed.
@@ -114,6 +123,7 @@ class Command:
     example: str = ""
     title: str = ""
     titles: tuple[str, ...] = ()
+    forms: tuple[Form, ...] = ()
     has_hidden_flags: bool = False
     is_addition: bool = False
     error_code: int = 0

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from etcdpy.commands.commandline.completion import SHELLS, completion_script, parse_shell
-from etcdpy.commands.commandline.parser import Command, Flag, UsageError, define_command
+from etcdpy.commands.commandline.parser import Command, Flag, Form, UsageError, define_command
 from etcdpy.commands.commandline.version import API_VERSION, version_text
 from etcdpy.commands.utl.file_commands import defrag, export_member, hashkv, import_member, migrate
 from etcdpy.commands.utl.link import link
@@ -160,7 +160,7 @@ RETRY_TIMEOUT = Flag(
     "retry-timeout", Seconds(120), "How long to retry each request while the store is unavailable"
 )
 RECOVER_FLAGS = (
-    replace(DATA_DIR, required=False),
+    Flag("data-dir", "", "Path to the member's data directory"),
     WAL_DIR,
     Flag(
         "in-place",
@@ -219,6 +219,38 @@ RECOVER_FLAGS = (
     ),
     *(flag for flag in MOMENT_FLAGS if flag is not TIMELINE),
     RETRY_TIMEOUT,
+)
+_STOPPED_MEMBER = ("data-dir", "wal-dir", "allow-missing-log", "new-disk")
+_ONLY_IN_PLACE = (
+    "in-place",
+    "other-member",
+    "skip-peer-check",
+    "without-login",
+    "new-disk",
+    "resume-command",
+)
+RECOVER_FORMS = (
+    Form(
+        f"Build a member in a new directory:\n  {NAME} recover <source>... --data-dir {{output dir}}",
+        [flag.name for flag in RECOVER_FLAGS if flag.name not in (*_ONLY_IN_PLACE, "set-aside", "go-back")],
+    ),
+    Form(
+        "Replace a member's data (the flags above apply too); without sources, finish an earlier run:\n"
+        f"  {NAME} recover <source>... --data-dir {{member's dir}} --in-place",
+        _ONLY_IN_PLACE,
+    ),
+    Form(
+        f"Prepare another member to join:\n  {NAME} recover --data-dir {{member's dir}} --set-aside",
+        (*_STOPPED_MEMBER, "set-aside", "resume-command"),
+    ),
+    Form(
+        f"Undo a recovery:\n  {NAME} recover --data-dir {{member's dir}} --in-place --go-back {{cluster id}}",
+        (*_STOPPED_MEMBER, "in-place", "go-back", "other-member", "skip-peer-check", "resume-command"),
+    ),
+    Form(
+        f"Describe a member's data:\n  {NAME} recover --data-dir {{member's dir}} --dry-run -w json",
+        (*_STOPPED_MEMBER, "dry-run"),
+    ),
 )
 RECOVER_CLUSTER_FLAGS = (
     Flag("recover", False, "Take the best of the members, the archive and the snapshot"),
@@ -364,6 +396,7 @@ ROOT = Command(
             "Builds a new single-member cluster from the best of several data directories and backups",
             run_recover,
             RECOVER_FLAGS,
+            forms=RECOVER_FORMS,
             long="Builds a new single-member cluster from the source that has the writes of all others.\n"
             "A source is a stopped member's data directory, a snapshot, or the URL of an archive.\n"
             "If no source is provably the best, it builds nothing, and prints the command for each choice.",
