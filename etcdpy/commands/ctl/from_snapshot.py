@@ -12,10 +12,10 @@ from etcdpy.commands.ctl.client import CommandClient, apply_environment, open_qu
 from etcdpy.commands.ctl.printer import Printer
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.utl.snapshot_keys import Snapshot, open_snapshot
 lazy from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.operations.invocation.progress import Progress
+lazy from etcdpy.operations.offline.snapshot_keys import Snapshot, open_snapshot
 lazy from etcdpy.state.mvcc import Compacted, FutureRevision
 
 # A snapshot has no cluster id. These are the ids and the first term of a member restored with default flags.

@@ -10,7 +10,6 @@ recover_cluster     `recover-cluster`, for the scripts in `deploy`
 salvage_command     `salvage`
 link, verify        the commands of the same names
 flag_values         reads the flags that several commands share
-snapshot_keys       reads keys from a snapshot, for `etcdpyctl --from-snapshot`
 output              prints results
 
 The work itself is in `etcdpy.operations`: `offline`, `recover` and `salvage`.

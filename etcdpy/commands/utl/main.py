@@ -10,8 +10,6 @@ import sys
 from collections.abc import Sequence
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from etcdpy.commands.commandline.help import report_unknown_subcommand, report_usage_error, usage_text
 from etcdpy.commands.commandline.parser import Command, HelpRequested, UsageError, parse
 from etcdpy.commands.utl.commands import ROOT
@@ -21,30 +19,11 @@ from etcdpy.foundation.standard_streams import require_utf8, write_utf8
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 from etcdpy.operations.invocation.errors import EXIT_ERROR, CommandError
 from etcdpy.operations.invocation.progress import set_output_format
+from etcdpy.operations.offline.file_errors import FILE_ERRORS
 from etcdpy.operations.offline.log_lines import os_error_text
-from etcdpy.raft.errors import RaftError
-from etcdpy.server.startup.bootstrap import DataDirectoryError
-from etcdpy.state.cluster.bootstrap import BootstrapError
-from etcdpy.state.cluster.membership import CorruptMembership
-from etcdpy.state.mvcc import CorruptStore
-from etcdpy.storage import bolt, wal
-from etcdpy.storage.backend import BackendError
 
 READ_NO_DATA: Final = ("completion", "link", "version")
 NEED_UNIX: Final = ("backup", "link", "recover", "salvage")
-# Errors caused by damaged files or disk failures. Unexpected exceptions are bugs and print a traceback.
-FILE_ERRORS: Final = (
-    bolt.BoltError,
-    wal.WalError,
-    BackendError,
-    CorruptStore,
-    CorruptMembership,
-    BootstrapError,
-    DataDirectoryError,
-    RaftError,
-    DecodeError,
-    ValueError,
-)
 
 
 def main(argv: Sequence[str] | None = None) -> int:

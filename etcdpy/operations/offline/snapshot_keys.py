@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 lazy from pathlib import Path
 
-from etcdpy.commands.utl.main import FILE_ERRORS
 from etcdpy.operations.backup.store_reader import StoreReader
 from etcdpy.operations.backup.workspace import workspace
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.offline.backup_file import open_backup
+from etcdpy.operations.offline.file_errors import FILE_ERRORS
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.compaction import FINISHED, SCHEDULED
