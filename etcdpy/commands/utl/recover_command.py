@@ -36,12 +36,12 @@ def recover(words: Sequence[str], options: Options) -> None:
     elif "go-back" in options.given:
         run(read_go_back(caller, others, options))
     elif options.is_set("dry-run"):
-        run(requests.Describe(_read_directories(options), caller))
+        run(requests.Describe(_read_target_member(options), caller))
     elif options.is_set("set-aside"):
         _refuse_source_logs(options)
-        run(requests.SetAside(_read_directories(options), caller))
+        run(requests.SetAside(_read_target_member(options), caller))
     else:
-        run(requests.Finish(_read_directories(options), caller))
+        run(requests.Finish(_read_target_member(options), caller))
 
 
 def read_caller(options: Options) -> requests.Caller:
@@ -91,7 +91,7 @@ def read_build(
         root_password_file=options.text("root-password-file"),
         requires_auth=requires_auth,
     )
-    shared = (_read_directories(options), caller, sources, cluster, options.is_set("dry-run"))
+    shared = (_read_target_member(options), caller, sources, cluster, options.is_set("dry-run"))
     if other_members is None:
         return requests.Build(*shared)
     checks_peers = not options.is_set("skip-peer-check")
@@ -106,7 +106,7 @@ def read_go_back(
             raise bad_argument(BAD_GO_BACK)
         _refuse_source_logs(options)
     return requests.GoBack(
-        _read_directories(options),
+        _read_target_member(options),
         caller,
         target=options.text("go-back"),
         other_members=other_members,
@@ -115,8 +115,8 @@ def read_go_back(
     )
 
 
-def _read_directories(options: Options) -> requests.Directories:
-    return requests.Directories(
+def _read_target_member(options: Options) -> requests.TargetMember:
+    return requests.TargetMember(
         data_dir=options.text("data-dir"),
         wal_dir=options.text("wal-dir"),
         lock_timeout_s=options.seconds("timeout"),

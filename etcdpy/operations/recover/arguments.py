@@ -28,7 +28,7 @@ from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_ex
 from etcdpy.state.cluster.urls import parse_initial_cluster
 from etcdpy.storage import wal
 lazy from etcdpy.operations.recover.directory import DirectorySource
-lazy from etcdpy.operations.recover.requests import Build, Directories
+lazy from etcdpy.operations.recover.requests import Build, TargetMember
 lazy from etcdpy.server.startup.bootstrap import Layout
 lazy from etcdpy.state.cluster.bootstrap import Cluster
 
@@ -47,15 +47,15 @@ def find_directories(names: Sequence[str], request: Build) -> dict[str, Layout]:
     return {name: _find_layout(name, wal_dirs.get(name, ""), request) for name in directories}
 
 
-def find_other_members(names: Sequence[str], directories: Directories) -> list[Layout]:
+def find_other_members(names: Sequence[str], member: TargetMember) -> list[Layout]:
     """Return the members that are given as directories, except the one that the request is about."""
     paths = [name for name in names if not is_file(name)]
     for name in paths:
         require_exists(Path(name).absolute().parent)
     layouts = {Path(name).resolve(): resolve_layout(name, "") for name in paths}
-    others = [layout for layout in layouts.values() if not is_same_place(layout, directories.layout)]
+    others = [layout for layout in layouts.values() if not is_same_place(layout, member.layout)]
     for layout in others:
-        check_is_data_directory(layout, directories.is_new_disk)
+        check_is_data_directory(layout, member.is_new_disk)
     return others
 
 
@@ -102,9 +102,9 @@ def check_target(target: Layout, names: Sequence[str], directories: Mapping[str,
     check_apart(target, [Path(place.path) for place in places if not place.is_remote], "recover")
 
 
-def check_in_place_target(directories: Directories) -> None:
+def check_in_place_target(member: TargetMember) -> None:
     """Raise CommandError unless the data directory and the log's directory can be those of a member."""
-    target = directories.layout
+    target = member.layout
     if reason := unfinished_exchange(target):
         raise CommandError(reason)
     if is_directory(target.data_dir / "snap") and not is_present(target.snap_dir):
@@ -117,7 +117,7 @@ def check_in_place_target(directories: Directories) -> None:
             f"the member's log is in {usual_log}, so leave out --wal-dir. If an earlier recovery has lacked "
             f"that flag, just move the files from there into {target.wal_dir}, and start the member"
         )
-    if is_present(target.backend) and not wal.exists(target.wal_dir) and not directories.allows_missing_log:
+    if is_present(target.backend) and not wal.exists(target.wal_dir) and not member.allows_missing_log:
         raise CommandError(
             f"{target.wal_dir} holds no log. If the member has a --wal-dir, pass that flag here too. If the "
             "log is lost, pass --allow-missing-log"
@@ -140,7 +140,7 @@ def read_cluster(
         own_ids = [directory.facts.member_id for directory in directories[:1]]
         records = [directory.own_record for directory in directories[:1] if directory.own_record]
     else:
-        place = request.directories.data_dir
+        place = request.member.data_dir
         own_ids = [old.facts.member_id for old in replaced.all]
         records = [old.member for old in replaced.all if old.member is not None]
     known = [member for directory in directories for member in directory.members]
@@ -181,7 +181,7 @@ def _has_timeline(path: Path) -> bool:
 
 def _find_layout(name: str, wal_dir: str, request: Build) -> Layout:
     """Return where the files of a source are. For a member that was set aside, that is its kept copy."""
-    target = request.directories.layout
+    target = request.member.layout
     path = Path(name)
     layout = resolve_layout(name, wal_dir)
     if not is_present(path / "member") and (is_directory(path / "snap") or is_directory(path / "wal")):
@@ -208,7 +208,7 @@ def _find_layout(name: str, wal_dir: str, request: Build) -> Layout:
     is_empty = not (has_member_data(layout) or unfinished_exchange(layout))
     if is_empty and is_target:
         raise CommandError(f"{name} has no data. If its volume is mounted, leave it out of the sources")
-    check_source(layout, request.directories.allows_missing_log, has_separate_log=bool(wal_dir))
+    check_source(layout, request.member.allows_missing_log, has_separate_log=bool(wal_dir))
     return layout
 
 

@@ -55,7 +55,7 @@ def continued(
             with closing(sqlite3.connect(":memory:")) as scratch:  # scripts expect the fields of a salvage
                 report = SalvageReport(scratch)
                 report.warnings = warnings
-                write_json(output, report, Result(request.directories.layout.data_dir, keys, revision))
+                write_json(output, report, Result(request.member.layout.data_dir, keys, revision))
 
         with data_of(backend, base.backup_notes() or log.backup_notes()) as data:
             v2_rows = log.v2_rows() if base.facts.kind is SourceKind.SNAPSHOT else data.v2_rows

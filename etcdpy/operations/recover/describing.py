@@ -14,14 +14,14 @@ from etcdpy.operations.recover.replaced import UNREADABLE, read_copies, read_cop
 from etcdpy.operations.salvage.source import check_source
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
 lazy from etcdpy.operations.recover.facts import Facts
-lazy from etcdpy.operations.recover.requests import Directories
+lazy from etcdpy.operations.recover.requests import TargetMember
 lazy from etcdpy.server.startup.bootstrap import Layout
 
 
-def describe_member(directories: Directories) -> tuple[Facts | None, dict[str, Any]]:
+def describe_member(member: TargetMember) -> tuple[Facts | None, dict[str, Any]]:
     """Return the facts of a stopped member's data, if any, and its description. Raises CommandError."""
-    layout = directories.layout
-    lock_timeout_s = directories.lock_timeout_s
+    layout = member.layout
+    lock_timeout_s = member.lock_timeout_s
     if reason := unfinished_exchange(layout):
         raise CommandError(reason)
     with ExitStack() as stack:
@@ -32,7 +32,7 @@ def describe_member(directories: Directories) -> tuple[Facts | None, dict[str, A
             return None, describe_data(None, None, copies, in_use=False)
         source = None
         try:
-            source = _open(own, directories, stack)
+            source = _open(own, member, stack)
             data = summarize(source)
         except UNREADABLE as error:
             data = read_copy(own, lock_timeout_s)
@@ -47,11 +47,11 @@ def describe_source(source: DirectorySource, lock_timeout_s: float) -> dict[str,
     return describe_data(summarize(source), source, copies, in_use=source.in_use)
 
 
-def _open(layout: Layout, directories: Directories, stack: ExitStack) -> DirectorySource:
+def _open(layout: Layout, member: TargetMember, stack: ExitStack) -> DirectorySource:
     if is_bbolt(layout.backend):
         raise CommandError("it is a data directory of etcd")
-    check_source(layout, directories.allows_missing_log)
-    source = DirectorySource(str(layout.data_dir), layout, directories.lock_timeout_s, stack)
+    check_source(layout, member.allows_missing_log)
+    source = DirectorySource(str(layout.data_dir), layout, member.lock_timeout_s, stack)
     entries = {**source.facts.entries, **source.read_entries(source.facts.windows)}
     source.facts = replace(source.facts, entries=entries)
     source.facts = source.verified()

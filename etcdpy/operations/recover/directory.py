@@ -216,7 +216,7 @@ class DirectorySource(MemberSource):
                 is_accepted = self._is_log_complete or not wal.exists(self.layout.wal_dir)
                 if salvaged.report.is_end_unknown and not is_accepted:
                     losses.append("any writes that the log has lost at its end")
-                data_dir = request.directories.layout.data_dir
+                data_dir = request.member.layout.data_dir
                 describe = partial(write_report, salvaged, data_dir, is_json=request.caller.is_json)
                 loaded = Loaded(data, salvaged.highest_revision, describe, losses)
             yield loaded

@@ -39,10 +39,10 @@ def run(request: Describe | Build | Finish | SetAside | GoBack) -> None:
         is_json=caller.is_json, has_script=bool(caller.resume_command), script=caller.script
     )
     match request:
-        case Describe(directories):
-            arguments.check_is_data_directory(directories.layout, directories.is_new_disk)
-            with errors_of(directories.data_dir):
-                report.end_described(directories.layout, *describe_member(directories))
+        case Describe(member):
+            arguments.check_is_data_directory(member.layout, member.is_new_disk)
+            with errors_of(member.data_dir):
+                report.end_described(member.layout, *describe_member(member))
         case GoBack(is_dry_run=True):
             members = {name: DescriptionSource(name).holdings for name in request.other_members}
             report.end_planned(plan_going_back(members, request.target))
@@ -63,7 +63,7 @@ def _preview(request: Build, report: RecoveryReport) -> None:
 
 
 def _build_elsewhere(request: Build, report: RecoveryReport) -> None:
-    layout = request.directories.layout
+    layout = request.member.layout
     names, directories = _find_sources(request)
     recovery = Recovery(request, report)
     with spooled_report(layout.data_dir) as details:
@@ -77,9 +77,9 @@ def _build_elsewhere(request: Build, report: RecoveryReport) -> None:
 
 def _change_in_place(request: Replace | Finish | SetAside | GoBack, report: RecoveryReport) -> None:
     """Lock the members, finish what an interrupted run has left, and then execute the request."""
-    layout = request.directories.layout
+    layout = request.member.layout
     others = request.other_members if isinstance(request, Replace | GoBack) else ()
-    layouts = [layout, *arguments.find_other_members(others, request.directories)]
+    layouts = [layout, *arguments.find_other_members(others, request.member)]
     if not any(map(unfinished_exchange, layouts)):
         _check_paths(request)
     resume_command = request.caller.resume_command
@@ -107,14 +107,14 @@ def _change_in_place(request: Replace | Finish | SetAside | GoBack, report: Reco
 
 def _check_paths(request: Replace | Finish | SetAside | GoBack) -> None:
     """Raise CommandError for a wrong path now, because locking a member creates its directory."""
-    directories = request.directories
+    member = request.member
     if isinstance(request, Finish):
-        raise _nothing_to_finish(directories.layout)
+        raise _nothing_to_finish(member.layout)
     if isinstance(request, Replace):
         _find_sources(request)
     else:
-        arguments.check_in_place_target(directories)
-        arguments.check_is_data_directory(directories.layout, directories.is_new_disk)
+        arguments.check_in_place_target(member)
+        arguments.check_is_data_directory(member.layout, member.is_new_disk)
 
 
 def _nothing_to_finish(layout: Layout) -> CommandError:
@@ -198,11 +198,11 @@ def _find_sources(request: Build) -> tuple[list[str], dict[str, Layout]]:
     """Return the names of the sources, and the layouts of those that are directories. Raises CommandError."""
     names = arguments.without_empty(request.sources.names)
     if isinstance(request, Replace):
-        arguments.check_in_place_target(request.directories)
+        arguments.check_in_place_target(request.member)
     directories = arguments.find_directories(names, request)
-    if request.directories.data_dir and not isinstance(request, Replace):
+    if request.member.data_dir and not isinstance(request, Replace):
         with errors_of("the archive"):
-            arguments.check_target(request.directories.layout, names, directories)
+            arguments.check_target(request.member.layout, names, directories)
     return names, directories
 
 

@@ -47,7 +47,7 @@ class StoppedMember:
     def __init__(self, layout: Layout, exchange: Exchange, request: Request) -> None:
         self.layout = layout
         self.exchange = exchange
-        self._lock_timeout_s = request.directories.lock_timeout_s
+        self._lock_timeout_s = request.member.lock_timeout_s
         self._digest = request.caller.digest
 
     @property
@@ -127,7 +127,7 @@ class StoppedMember:
 @contextmanager
 def stopped_members(layouts: Sequence[Layout], request: Request) -> Iterator[list[StoppedMember]]:
     """Lock data directories. Raises CommandError and OSError."""
-    timeout_s = request.directories.lock_timeout_s
+    timeout_s = request.member.lock_timeout_s
     with ExitStack() as stack:
         exchanges = [stack.enter_context(locked_exchange(layout, timeout_s)) for layout in layouts]
         yield [StoppedMember(*pair, request) for pair in zip(layouts, exchanges, strict=True)]

@@ -80,8 +80,8 @@ class Recovery:
 
     def __init__(self, request: Build, report: RecoveryReport) -> None:
         self._request = request
-        self._layout = request.directories.layout
-        self._lock_timeout_s = request.directories.lock_timeout_s
+        self._layout = request.member.layout
+        self._lock_timeout_s = request.member.lock_timeout_s
         self._report = report
         self._sources: dict[str, Source] = {}
         self._directories: list[DirectorySource] = []
@@ -150,7 +150,7 @@ class Recovery:
     def build(self, staging: Layout, details: IO[str]) -> NewMember:
         """Write the new member, and describe its data in `details`. Raises CommandError."""
         request = self._request
-        data_dir = request.directories.data_dir
+        data_dir = request.member.data_dir
         cluster = arguments.read_cluster(request, self._directories, self._replaced)
         root_hash = read_root_password(request.cluster.root_password_file)
         try:
@@ -193,7 +193,7 @@ class Recovery:
         urls = [url for member in unmoved for url in member.client_urls]
         # The report prints the command that starts the new member. With `--from-wal-dir`, the member's usual
         # `--wal-dir` would lead to its old log, so the command has to name the new one.
-        wal_dir = str(self._layout.wal_dir) if request.sources.wal_dirs else request.directories.wal_dir
+        wal_dir = str(self._layout.wal_dir) if request.sources.wal_dirs else request.member.wal_dir
         fenced = removed if scope is not None and scope.fences else None
         client_url = urls[0] if urls else ""
         return NewMember(data_dir, wal_dir, cluster, client_url, revision, has_auth, fenced)
@@ -210,10 +210,10 @@ class Recovery:
         files = dict.fromkeys([*filter(is_description, names), *filter(is_file, others)])
         descriptions = [DescriptionSource(name) for name in files]
         if isinstance(self._request, Replace):
-            with errors_of(self._request.directories.data_dir):
+            with errors_of(self._request.member.data_dir):
                 descriptions = self._without_own(descriptions, names, stack)
                 self._replaced = Replaced(self._layout, self._directories, timeout_s, stack)
-            for layout in arguments.find_other_members(others, self._request.directories):
+            for layout in arguments.find_other_members(others, self._request.member):
                 self._replaced.add_directory(layout, self._directories, timeout_s, stack)
             for description in descriptions:
                 self._replaced.add_description(description, is_other_member=description.facts.name in others)
@@ -239,7 +239,7 @@ class Recovery:
             if description.is_about(facts):
                 description.check_matches(facts, own.data_dir)
                 if (name := description.facts.name) in names:
-                    check_source(own, self._request.directories.allows_missing_log)
+                    check_source(own, self._request.member.allows_missing_log)
                     self._directories.append(DirectorySource(name, own, self._lock_timeout_s, stack))
         return [description for description in descriptions if not description.is_about(facts)]
 

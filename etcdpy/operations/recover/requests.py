@@ -17,8 +17,8 @@ SNAPSHOT = "snapshot"
 
 
 @dataclass(frozen=True, slots=True)
-class Directories:
-    """The data directory that a request is about, and the rules for opening any member's directory.
+class TargetMember:
+    """The member that a request is about, and the rules for opening the directory of any member.
 
     Attributes:
         data_dir: may be empty in a dry run.
@@ -118,7 +118,7 @@ class NewCluster:
 class Request:
     """The part that all forms share."""
 
-    directories: Directories
+    member: TargetMember
     caller: Caller
 
 
