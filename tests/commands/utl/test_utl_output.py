@@ -176,6 +176,10 @@ def test_error_for_an_invalid_file_continues_that_of_etcdutl(
 
 def comparable(run: Result) -> tuple[int, str, str]:
     output, complaint = (text.replace("etcdpyutl", "etcdutl") for text in (run.output, run.error_text))
+    # etcdutl prints a hash as 32 decimal numbers, and etcdpyutl in hexadecimal.
+    complaint = re.sub(
+        r"\[((?:\d+ ){31}\d+)]", lambda found: bytes(map(int, found[1].split())).hex(), complaint
+    )
     return run.code, output, complaint
 
 
