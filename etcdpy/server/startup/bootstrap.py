@@ -9,7 +9,6 @@ starts like a restarted member: open the backend, choose the Raft snapshot, read
 node.
 """
 
-import glob
 import os
 import stat
 from collections.abc import Iterator
@@ -75,8 +74,6 @@ STAGING_NAME = "etcdpyutl.tmp"
 # A data directory may be a mount point, which cannot be renamed. So the manual prepares new data in one of
 # these subdirectories, and then moves it up.
 PREPARED_NAMES = ("recovered", "restored", "salvaged")
-# What `recover.yaml` and the chart's Jobs add to a data directory's name until the new member is in place.
-MOVING_PATTERN = ".moving-*"
 
 # Database key under which the member ID and cluster ID are stored.
 IDENTITY_KEY = b"member"
@@ -196,13 +193,6 @@ def check_is_usable(where: Layout) -> None:
                 f"{where.data_dir} has no member, but {name} data: move {prepared} into it, or move "
                 f"{prepared.parent} away to start without data"
             )
-
-
-def list_renamed(data_dir: Path, pattern: str) -> list[Path]:
-    """Return the directories beside a data directory that have its name, followed by `pattern`."""
-    with suppress(PermissionError):  # a member may own a directory inside one that it cannot list
-        return list_directory(data_dir.parent, glob.escape(data_dir.name) + pattern)
-    return []
 
 
 def make_directories(path: Path) -> list[Path]:
