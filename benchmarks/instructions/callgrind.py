@@ -31,11 +31,11 @@ from etcdpy.api.rpc.port import listeners
 timer = types.SimpleNamespace(cancel=lambda: None)
 wheel = listeners.TimerWheel(types.SimpleNamespace(time=time.monotonic, call_later=lambda *_: timer))
 listeners.TimerWheel = lambda loop: wheel
-from etcdpy.server.background.lease_expiry import LeaseExpiry
+from etcdpy.server.tasks.lease_expiry import LeaseExpiry
 LeaseExpiry.tick = lambda *_: None
 from etcdpy.server.agreement.comparison import Comparison
 Comparison._next_stored_span = lambda *_: None
-from etcdpy.server.background.raft_snapshots import RaftSnapshots
+from etcdpy.server.tasks.raft_snapshots import RaftSnapshots
 def maybe_flush(snapshots, maybe_snapshot=RaftSnapshots.maybe_snapshot):
     state = snapshots._member.state
     due = (state.store.revision - 1 + {UNFLUSHED_PUTS}) // {FLUSH_PUTS}

@@ -18,13 +18,13 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.operations.fencing.first_start import check_set_aside
 from etcdpy.raft.errors import MalformedMessage
-from etcdpy.server.background.corruption_check import DataInconsistent
-from etcdpy.server.base.extension import CorruptExtension
-from etcdpy.server.base.platform import MemberLoop
+from etcdpy.server.interfaces.extension import CorruptExtension
+from etcdpy.server.interfaces.platform import MemberLoop
 from etcdpy.server.report import startup_settings
 from etcdpy.server.startup import bootstrap, force_flag
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.fence import Fence
+from etcdpy.server.tasks.corruption_check import DataInconsistent
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.bootstrap import BootstrapError, Cluster
 from etcdpy.state.cluster.membership import CorruptMembership

@@ -18,8 +18,8 @@ from etcdpy.foundation.systems.signals import on_hangup
 from etcdpy.lifecycle.preparation import StartError
 from etcdpy.lifecycle.steps import Server, start
 from etcdpy.raft.errors import MalformedMessage
-from etcdpy.server.base.errors import PermanentlyRemoved
-from etcdpy.server.base.extension import CorruptExtension
+from etcdpy.server.interfaces.errors import PermanentlyRemoved
+from etcdpy.server.interfaces.extension import CorruptExtension
 from etcdpy.server.process import heap
 from etcdpy.server.process.descriptors import RESERVED_DESCRIPTORS, descriptors_max
 from etcdpy.server.process.exception_handler import ExceptionHandler

@@ -33,12 +33,11 @@ from etcdpy.foundation.metrics.process import process_families
 from etcdpy.lifecycle import preparation
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.operations.fencing.guard import Guard
-from etcdpy.server.background.tasks import TaskHooks
-from etcdpy.server.base.errors import PermanentlyRemoved
-from etcdpy.server.base.platform import MemberLoop, Platform, ThreadWorker
-from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.disk.kernel_sync import open_kernel_sync
 from etcdpy.server.disk.log_writer import LogWriter
+from etcdpy.server.interfaces.errors import PermanentlyRemoved
+from etcdpy.server.interfaces.platform import MemberLoop, Platform, ThreadWorker
+from etcdpy.server.interfaces.scheduler import Scheduler
 from etcdpy.server.process.processors import processor_count
 from etcdpy.server.report import backup_settings
 from etcdpy.server.report.metric_names import single
@@ -47,6 +46,7 @@ from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
 from etcdpy.server.startup import bootstrap
 from etcdpy.server.startup.databases import DatabaseFiles
+from etcdpy.server.tasks.tasks import TaskHooks
 from etcdpy.state.cluster.urls import parse_urls
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendCorrupt, BackendFull, explained
@@ -65,7 +65,7 @@ lazy from etcdpy.operations.join.joiner import promote
 lazy from etcdpy.operations.join.login_check import CHECK_INTERVAL_S, LoginCheck
 lazy from etcdpy.operations.join.lost_vote import forget_vote, wants_vote
 lazy from etcdpy.operations.tracing.tracing import Tracing
-lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.interfaces.proposals import Result
 lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 type Step = Callable[[], object]  # a function or a coroutine function

@@ -33,7 +33,7 @@ from etcdpy.storage.backend.buckets import TAILS_NAME
 from etcdpy.storage.backend.file_check import BadPages
 from etcdpy.storage.backend.structure import TableCheck
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.storage.backend.read_only import open_tables
 
 STAYS_DISABLED = "the root password has no effect, because `auth disable` has turned authentication off"

@@ -7,7 +7,7 @@ The layers, from the top; each imports only those below it:
     requests/       what clients can request
     loop/           feeds Raft, then saves, sends and applies its output
     report/         metrics and status
-    background/     periodic tasks: leases, compaction, Raft snapshots, watch delivery, checks
+    tasks/          periodic tasks: leases, compaction, Raft snapshots, watch delivery, checks
     space/          the quota, full disks and defragmentation
     startup/        opens or creates the data directory
     snapshots/      sends and receives the database
@@ -15,9 +15,9 @@ The layers, from the top; each imports only those below it:
     agreement/      compares the keys with those of the other members
     disk/           writes the Raft log
     process/        file descriptors, CPUs and uncaught exceptions
-    core/           `Member`: the Raft node, the state, and the requests that wait for Raft
+    member/         `Member`: the Raft node, the state, and the requests that wait for Raft
     apply/          applies one entry to the state
-    base/           errors, proposals, the scheduler, and the interfaces to the system and to peers
+    interfaces/     errors, proposals, the scheduler, and the interfaces to the system and to peers
 
 Dependencies go one way: `RaftLoop` calls the tasks, and the tasks use `Member` or its parts. `Member` does
 not refer back to either. `Runtime` creates them all. The invariants are:
@@ -29,5 +29,5 @@ not refer back to either. `Runtime` creates them all. The invariants are:
   store is still current.
 - An unexpected exception in a callback stops the member (`Member.run`). A restart recovers from the WAL.
 
-Start with `core/member.py`, then `loop/raft_loop.py`.
+Start with `member/member.py`, then `loop/raft_loop.py`.
 """

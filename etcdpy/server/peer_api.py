@@ -16,9 +16,9 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from etcdpy.raft.messages import Message as RaftMessage
 from etcdpy.raft.messages import MessageType
-from etcdpy.server.base import renewal_batches
-from etcdpy.server.base.damage import REPAIR_CONTEXT, Health
-from etcdpy.server.base.errors import LearnerNotReady, PermanentlyRemoved
+from etcdpy.server.interfaces import renewal_batches
+from etcdpy.server.interfaces.damage import REPAIR_CONTEXT, Health
+from etcdpy.server.interfaces.errors import LearnerNotReady, PermanentlyRemoved
 from etcdpy.server.report.status import versions_json
 from etcdpy.server.requests.membership_changes import NOT_READY
 from etcdpy.server.startup.advice import missed_restore
@@ -29,9 +29,9 @@ from etcdpy.state.cluster.founding import FoundingReport, Stage
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner
 from etcdpy.state.lease import LeaseNotFound
 from etcdpy.state.mvcc import Compacted, FutureRevision, HashKV
-lazy from etcdpy.server.base.comparison_messages import Question
-lazy from etcdpy.server.base.proposals import Response, Result
-lazy from etcdpy.server.core.origin import Lineage
+lazy from etcdpy.server.interfaces.comparison_messages import Question
+lazy from etcdpy.server.interfaces.proposals import Response, Result
+lazy from etcdpy.server.member.origin import Lineage
 lazy from etcdpy.server.runtime import Runtime
 
 type Respond = Callable[[int, bytes], None]

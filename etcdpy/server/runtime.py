@@ -6,18 +6,18 @@ disk, random numbers), so the simulator tests the code that runs in production.
 
 from collections.abc import Callable
 
-from etcdpy.server.background.tasks import BackgroundTasks, TaskHooks
-from etcdpy.server.base.errors import PermanentlyRemoved
-from etcdpy.server.base.extension import CorruptExtension
-from etcdpy.server.core.member import Member
+from etcdpy.server.interfaces.errors import PermanentlyRemoved
+from etcdpy.server.interfaces.extension import CorruptExtension
 from etcdpy.server.loop.raft_loop import RaftLoop
 from etcdpy.server.loop.ticker import Ticker
+from etcdpy.server.member.member import Member
 from etcdpy.server.requests.logins import Logins
 from etcdpy.server.requests.member_api import MemberApi
 from etcdpy.server.requests.membership_changes import Reconfiguration
 from etcdpy.server.snapshots import SnapshotSender
 from etcdpy.server.startup.bootstrap import bootstrap, build_state, layout
 from etcdpy.server.startup.fence import Fence
+from etcdpy.server.tasks.tasks import BackgroundTasks, TaskHooks
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.mvcc import MvccError
@@ -25,10 +25,10 @@ from etcdpy.storage.backend import BackendError, explained
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.raft.messages import Snapshot
-lazy from etcdpy.server.base.peers import Peers, Transport
-lazy from etcdpy.server.base.platform import Platform
-lazy from etcdpy.server.core.state import State
 lazy from etcdpy.server.disk.log_writer import Disk
+lazy from etcdpy.server.interfaces.peers import Peers, Transport
+lazy from etcdpy.server.interfaces.platform import Platform
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 NS_PER_S = 1_000_000_000

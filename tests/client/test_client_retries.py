@@ -22,7 +22,7 @@ from etcdpy.client import (
 )
 from etcdpy.client.transport import caller, retry
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import UnreadableResponse
+from etcdpy.server.interfaces.errors import UnreadableResponse
 from tests.client.scripted_server import TIMEOUT_S, Code, ScriptedServer, stop_during_call
 from tests.support.waiting import eventually, wait_until
 

@@ -8,7 +8,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.config.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.background.corruption_check import DataInconsistent
+from etcdpy.server.tasks.corruption_check import DataInconsistent
 from etcdpy.storage.backend import Bucket
 from tests.support.inprocess import cluster, configurations, leader_of, put, run
 from tests.support.waiting import wait_until

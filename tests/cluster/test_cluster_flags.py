@@ -16,8 +16,8 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.health_pb2 import HealthCheckRequest, HealthCheckResponse
-from etcdpy.server.base.errors import TooManyRequests
-from etcdpy.server.core import member
+from etcdpy.server.interfaces.errors import TooManyRequests
+from etcdpy.server.member import member
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.state.cluster.urls import Url
 from etcdpy.state.lease import LeaseNotFound
@@ -29,7 +29,7 @@ from tests.support.server import Server
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
     from tests.support.programs import Kind
 
 pytestmark = pytest.mark.release

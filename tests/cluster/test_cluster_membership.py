@@ -12,7 +12,7 @@ from etcdpy import embed
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import LearnerNotReady
+from etcdpy.server.interfaces.errors import LearnerNotReady
 from etcdpy.state.cluster.membership import PeerUrlExists, TooManyLearners
 from tests.support.client import Client, Refusal
 from tests.support.quorum import MixedCluster
@@ -21,7 +21,7 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
     from tests.support.programs import Kind
 
 pytestmark = pytest.mark.land

@@ -10,7 +10,7 @@ from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.config.logs.logger import Logger
 from etcdpy.embed import start
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import Stopped
+from etcdpy.server.interfaces.errors import Stopped
 from etcdpy.server.requests.downgrade import handle_downgrade
 from tests.server.three_members import TICK_S, ThreeMembers
 from tests.support.client import Client, Refusal
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy import embed
-    from etcdpy.server.base.proposals import Result
-    from etcdpy.server.core.member import Member
+    from etcdpy.server.interfaces.proposals import Result
+    from etcdpy.server.member.member import Member
 
 pytestmark = pytest.mark.land
 
@@ -103,7 +103,7 @@ def refused_writes(server: embed.Server) -> list[Message | Refusal]:
 def test_writes_are_refused_when_too_many_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with cluster(tmp_path, size=1) as servers:
-            monkeypatch.setattr("etcdpy.server.core.member.WAITING_BYTES_MAX", -1)
+            monkeypatch.setattr("etcdpy.server.member.member.WAITING_BYTES_MAX", -1)
             refused = await asyncio.to_thread(refused_writes, servers[0])
             assert refused == [TOO_MANY] * 6
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy import embed
-    from etcdpy.server.core.state import State
+    from etcdpy.server.member.state import State
     from tests.support.programs import Kind
 
 pytestmark = pytest.mark.land

@@ -28,7 +28,7 @@ from etcdpy.operations.backup.catalog import TimelineCatalog
 from etcdpy.operations.backup.directory_store import DirectoryStore
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.operations.backup.retention import prune
-from etcdpy.server.base.errors import NoSpace
+from etcdpy.server.interfaces.errors import NoSpace
 from etcdpy.server.repair import repair
 from etcdpy.server.startup.bootstrap import STAGING_NAME
 from etcdpy.storage.backend import environment

@@ -21,9 +21,9 @@ from etcdpy.operations.offline import database as utl_database
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import HardState, Ready, Snapshot
-from etcdpy.server.base.errors import NoSpace
-from etcdpy.server.base.platform import DEFAULT_LIMITS
-from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.interfaces.errors import NoSpace
+from etcdpy.server.interfaces.platform import DEFAULT_LIMITS
+from etcdpy.server.interfaces.scheduler import Scheduler
 from etcdpy.server.snapshots import incoming, receiving
 from etcdpy.server.space import alarm_clearing, auto_defragmentation
 from etcdpy.server.space.actions import Action

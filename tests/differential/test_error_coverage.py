@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.api.rpc.grpc.errors import TABLE
-from etcdpy.server.base.errors import Damaged, FlushStalled
+from etcdpy.server.interfaces.errors import Damaged, FlushStalled
 from tests.conftest import ROOT
 from tests.differential.error_cases import CASES_WITH_AUTH, CASES_WITHOUT_AUTH
 from tests.differential.refused_requests import REFUSED

@@ -17,7 +17,7 @@ from etcdpy.proto import raft_pb2
 from etcdpy.raft.codec import encode_entry, encode_hard_state
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
-from etcdpy.server.core.member import Identity
+from etcdpy.server.member.member import Identity
 from etcdpy.server.startup.bootstrap import DataDirectoryError, layout
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket

@@ -11,7 +11,7 @@ from etcdpy.api.peer.transport import PeerTransport
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.scheduler import ROWS_MAX
+from etcdpy.server.interfaces.scheduler import ROWS_MAX
 from etcdpy.server.startup.bootstrap import layout
 
 pytestmark = pytest.mark.release

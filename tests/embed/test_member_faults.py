@@ -12,7 +12,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.config.settings import Config
-from etcdpy.server.base.errors import Stopped
+from etcdpy.server.interfaces.errors import Stopped
 from tests.support.inprocess import put
 
 if TYPE_CHECKING:

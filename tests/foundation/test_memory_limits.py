@@ -60,7 +60,7 @@ def test_a_system_without_control_groups_has_no_limit(tmp_path):
 PRINT_SIZES = """
 import resource, sys
 resource.setrlimit(resource.RLIMIT_DATA, (int(sys.argv[1]), int(sys.argv[1])))
-from etcdpy.server.background.raft_snapshots import LOG_BYTES_MAX, LOG_BYTES_MAX_FOR_FOLLOWERS
+from etcdpy.server.tasks.raft_snapshots import LOG_BYTES_MAX, LOG_BYTES_MAX_FOR_FOLLOWERS
 from etcdpy.state.mvcc import range_cache, values
 print(values.CACHE_BYTES, range_cache.CACHE_BYTES_MAX, LOG_BYTES_MAX, LOG_BYTES_MAX_FOR_FOLLOWERS)
 """

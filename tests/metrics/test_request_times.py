@@ -9,7 +9,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.config.logs.logger import Logger
 from etcdpy.foundation.metrics.histogram import Histogram
-from etcdpy.server.core.counters import RequestTimes, WatchTimes
+from etcdpy.server.member.counters import RequestTimes, WatchTimes
 from tests.support.inprocess import configurations, put, run
 
 if TYPE_CHECKING:

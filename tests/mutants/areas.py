@@ -36,7 +36,7 @@ DECISIONS = [
     *each("server/repair/{}.py", REPAIR),
     *each("server/agreement/{}.py", AGREEMENT),
     *each("operations/recover/{}.py", "decision facts"),
-    "server/base/comparison_messages.py",
+    "server/interfaces/comparison_messages.py",
     "operations/backup/decision.py",
 ]
 AREAS = {

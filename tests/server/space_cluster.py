@@ -8,7 +8,7 @@ from etcdpy.storage.backend.volume import Volume
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
     from etcdpy.server.space.actions import Action
     from etcdpy.server.space.own_alarm import AlarmCause
     from tests.simulation.machine import Process

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.server.base.scheduler import ROWS_MAX
+from etcdpy.server.interfaces.scheduler import ROWS_MAX
 from tests.simulation.machine import HEARTBEAT_MS
 from tests.simulation.network import Cut
 from tests.simulation.simulator import Simulator
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message as Request
 
     from etcdpy.raft.messages import Message
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
     from tests.simulation.machine import Process
 
 LEASE = 7

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.backup.archiver.environment import BaseReader
     from etcdpy.raft.messages import Entry
-    from etcdpy.server.core.state import State
+    from etcdpy.server.member.state import State
     from etcdpy.storage.backend import Reader
     from tests.simulation.database import View
     from tests.simulation.machine import Process, World

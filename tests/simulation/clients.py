@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.server.base.errors import CallerDeadline, ProposalDropped, TooManyRequests
+from etcdpy.server.interfaces.errors import CallerDeadline, ProposalDropped, TooManyRequests
 from etcdpy.state.auth import AuthError
 from etcdpy.state.mvcc.records import encode_revision
 from tests.simulation.checkers import Violation
@@ -19,7 +19,7 @@ from tests.simulation.reads import read_in_steps
 if TYPE_CHECKING:
     import random
 
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
     from tests.simulation.checkers import StoreChecker
     from tests.simulation.machine import Process, World
 

@@ -16,7 +16,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedPut, MessageTxn, ranges_read
 from etcdpy.server.agreement.comparison import INTERVAL_S
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER, UNDECIDED, UNEXPLAINED
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout

@@ -8,7 +8,7 @@ lease once it expires.
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.state.lease import LeaseNotFound
 from etcdpy.state.lease.lessor import NEVER
 from tests.simulation.checkers import Violation

@@ -17,14 +17,14 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.raft.raw_node import RawNode
-from etcdpy.server.background.tasks import TaskHooks
-from etcdpy.server.base.errors import PermanentlyRemoved
-from etcdpy.server.base.platform import Limits, MemberLoop, Platform
-from etcdpy.server.base.scheduler import ROWS_MAX, Scheduler
-from etcdpy.server.core.member import Member
+from etcdpy.server.interfaces.errors import PermanentlyRemoved
+from etcdpy.server.interfaces.platform import Limits, MemberLoop, Platform
+from etcdpy.server.interfaces.scheduler import ROWS_MAX, Scheduler
 from etcdpy.server.loop.raft_loop import RaftLoop
+from etcdpy.server.member.member import Member
 from etcdpy.server.runtime import Runtime
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
+from etcdpy.server.tasks.tasks import TaskHooks
 from etcdpy.state.auth.tokens import PREFIX_LETTERS, SimpleTokens
 from etcdpy.state.cluster.bootstrap import initial_conf_changes
 from etcdpy.state.cluster.urls import parse_urls
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.net.http1.server import HttpServer
     from etcdpy.raft.messages import Ready
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
     from etcdpy.server.space.actions import Action
     from etcdpy.state.cluster.bootstrap import Cluster
     from etcdpy.storage.backend import Backend
@@ -293,7 +293,7 @@ class Machine:
 
 
 class SimDatabases:
-    """Implements `server.base.platform.Databases` for a simulated machine."""
+    """Implements `server.interfaces.platform.Databases` for a simulated machine."""
 
     def __init__(self, process: Process) -> None:
         self._process = process

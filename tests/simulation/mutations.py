@@ -24,13 +24,13 @@ from etcdpy.server.agreement.comparison import Comparison
 from etcdpy.server.agreement.copies import Copies, Recipient
 from etcdpy.server.agreement.trail import Trail
 from etcdpy.server.apply.requests import decode_entry, kind_of
-from etcdpy.server.base.errors import Timeout, TimeoutDueToLeaderFail
-from etcdpy.server.core.linearizable_reads import ReadQueue
-from etcdpy.server.core.member import Member
+from etcdpy.server.interfaces.errors import Timeout, TimeoutDueToLeaderFail
 from etcdpy.server.loop import committed_entries
 from etcdpy.server.loop.committed_entries import CommittedEntries
 from etcdpy.server.loop.lost_proposals import LostProposals
 from etcdpy.server.loop.raft_loop import RaftLoop
+from etcdpy.server.member.linearizable_reads import ReadQueue
+from etcdpy.server.member.member import Member
 from etcdpy.server.requests.member_api import MemberApi
 from etcdpy.state.lease import Lessor
 from etcdpy.state.lease.stalls import Stalls

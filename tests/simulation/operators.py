@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
-from etcdpy.server.base.errors import TooManyRequests
+from etcdpy.server.interfaces.errors import TooManyRequests
 from etcdpy.state.auth import AuthError
 from etcdpy.state.auth.errors import InvalidAuthToken, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist
 from etcdpy.state.mvcc import MvccError
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
     from etcdpy.state.mvcc import HashKV
     from tests.simulation.machine import Process, World
 

@@ -13,7 +13,7 @@ from etcdpy.api.v2.extension import V2Extension
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import LeaseKeepAliveRequest
 from etcdpy.raft.messages import MessageType
-from etcdpy.server.base import renewal_batches
+from etcdpy.server.interfaces import renewal_batches
 from etcdpy.server.snapshots import BadSnapshot, describe
 from etcdpy.state.mvcc.key_counts import KeyCounts
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, depth_of, encode_entry, link, sum_of_key
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Sequence
 
     from etcdpy.raft.messages import Message
-    from etcdpy.server.core.origin import Lineage
+    from etcdpy.server.member.origin import Lineage
     from etcdpy.server.peer_api import Respond
     from etcdpy.storage.backend import Backend, BackendError
     from tests.simulation.machine import Process

@@ -10,7 +10,7 @@ from tests.simulation.simulator import Simulator
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
     from etcdpy.server.repair.obstacles import Obstacle
     from tests.simulation.machine import Machine
 

@@ -15,7 +15,7 @@ from zlib import crc32
 
 from etcdpy.raft.messages import Message
 from etcdpy.server.apply.alarms import NOSPACE
-from etcdpy.server.base.space_report import has_room
+from etcdpy.server.interfaces.space_report import has_room
 from etcdpy.server.space.own_alarm import AlarmCause
 from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.bootstrap import Cluster, new_cluster

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Coroutine
     from pathlib import Path
 
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
 
 ELECTION_MS = 300
 DEADLINE_S = 60.0

@@ -1,4 +1,4 @@
-"""A worker that runs its jobs without threads (see `etcdpy.server.base.platform.Worker`)."""
+"""A worker that runs its jobs without threads (see `etcdpy.server.interfaces.platform.Worker`)."""
 
 from typing import TYPE_CHECKING, Any
 

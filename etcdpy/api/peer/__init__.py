@@ -16,7 +16,7 @@ Invariants:
 - The transport never resends a Raft message, because a duplicated proposal would be applied twice. Forwarded
   requests are retried, because repeating them is harmless.
 - Raft traffic with a different cluster id is refused. So is any request with a different history id or
-  origin, which comes from another cluster that has the same ids (see `server.core.history_id`).
+  origin, which comes from another cluster that has the same ids (see `server.member.history_id`).
 - Every incoming message is validated, and a snapshot's database is fsynced, before Raft sees it.
 - Statuses and error texts match etcd's exactly, because etcd members compare them.
 

@@ -14,16 +14,16 @@ from google.protobuf.message import DecodeError
 from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH, identity_headers
 from etcdpy.api.peer.leader_requests import LeaderRequests, parse_hash, serve_request
 from etcdpy.net.tasks import Tasks, cancel_all
-from etcdpy.server.base.comparison_messages import COMPARE_PATH, Answer, Question
-from etcdpy.server.base.damage import DAMAGE_PATH, REPAIR_PATH, Health
-from etcdpy.server.base.peers import PeerHash, PeerHealth
-from etcdpy.server.base.space_report import SPACE_PATH, SpaceReport
+from etcdpy.server.interfaces.comparison_messages import COMPARE_PATH, Answer, Question
+from etcdpy.server.interfaces.damage import DAMAGE_PATH, REPAIR_PATH, Health
+from etcdpy.server.interfaces.peers import PeerHash, PeerHealth
+from etcdpy.server.interfaces.space_report import SPACE_PATH, SpaceReport
 from etcdpy.state.cluster.member import MalformedMember, MemberRecord
 from etcdpy.state.cluster.version import BadVersion, Version
 lazy from etcdpy.api.peer.forwarded_calls import Post
 lazy from etcdpy.api.peer.local_member import LocalMember
 lazy from etcdpy.net.http1.client import ClientResponse, HttpClient
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 
 VERSION_TIMEOUT_S = 2.0
 SPACE_TIMEOUT_S = 2.0
@@ -38,7 +38,7 @@ LEADER_RESPONSE_BYTES_MAX = 2**31 - 1
 
 
 class PeerCalls(LeaderRequests):
-    """Implements `server.base.peers.PeerRequests` over HTTP."""
+    """Implements `server.interfaces.peers.PeerRequests` over HTTP."""
 
     def __init__(self, member: Member, client: HttpClient, local_member: LocalMember) -> None:
         super().__init__(member, self)

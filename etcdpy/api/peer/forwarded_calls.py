@@ -1,9 +1,9 @@
 """Queue the requests that a member forwards to the leader, and retry them until a response is final.
 
 Requests wait here for a free connection, so that a stalled leader does not cause one new connection per
-request. Lease renewals go to an etcdpy leader in batches (`server.base.renewal_batches`). A leader that does
-not support the batch endpoint gets one renewal per request. When the leader changes, in-flight requests are
-cancelled and resent to the new leader, because the former one may be frozen.
+request. Lease renewals go to an etcdpy leader in batches (`server.interfaces.renewal_batches`). A leader
+that does not support the batch endpoint gets one renewal per request. When the leader changes, in-flight
+requests are cancelled and resent to the new leader, because the former one may be frozen.
 
 All of these requests are safe to retry: a second renewal only extends the lease, LeaseTimeToLive only reads,
 and a second promotion is refused because the member is no longer a learner.
@@ -15,12 +15,12 @@ from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base import renewal_batches
-from etcdpy.server.base.errors import CallerCanceled, NoLeader, Timeout
-from etcdpy.server.base.proposals import Done, Proposer, Result
+from etcdpy.server.interfaces import renewal_batches
+from etcdpy.server.interfaces.errors import CallerCanceled, NoLeader, Timeout
+from etcdpy.server.interfaces.proposals import Done, Proposer, Result
 from etcdpy.server.process.descriptors import peer_connections_max
 from etcdpy.state.lease import LeaseNotFound
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 
 RENEW = "/leases"
 RETRY_PAUSE_S = 0.05

@@ -5,8 +5,8 @@ from collections.abc import Mapping
 
 from etcdpy.api.peer.errors import Refused
 from etcdpy.proto.version import ETCD_VERSION, MIN_CLUSTER_VERSION
-from etcdpy.server.core.history_id import NO_HISTORY_ID
-from etcdpy.server.core.origin import UNKNOWN_LINEAGE, Lineage
+from etcdpy.server.member.history_id import NO_HISTORY_ID
+from etcdpy.server.member.origin import UNKNOWN_LINEAGE, Lineage
 
 # Header names are in lower case, which is how `etcdpy.net.http1` delivers them.
 SERVER_FROM = "x-server-from"
@@ -17,7 +17,7 @@ PEER_URLS = "x-peerurls"
 RAFT_TO = "x-raft-to"
 # Carries `Database.records_page` (hexadecimal) in snapshot requests. Members of etcd ignore it.
 RECORDS_PAGE = "x-etcdpy-records-page"
-# Header with the sender's history id in hexadecimal, if it has one (see `server.core.history_id`).
+# Header with the sender's history id in hexadecimal, if it has one (see `server.member.history_id`).
 HISTORY_ID = "x-etcdpy-history-id"
 # Header with `Lineage.origin` in hexadecimal, followed by `STRICT` if the sender is strict.
 ORIGIN = "x-etcdpy-origin"

@@ -9,10 +9,10 @@ from collections.abc import Callable
 from etcdpy.api.peer.forwarded_calls import RENEW, ForwardedCalls, Post
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
-from etcdpy.server.base import renewal_batches
-from etcdpy.server.base.errors import LearnerNotReady
-from etcdpy.server.base.peers import PeerHash
-from etcdpy.server.base.proposals import Done, Proposer, Result
+from etcdpy.server.interfaces import renewal_batches
+from etcdpy.server.interfaces.errors import LearnerNotReady
+from etcdpy.server.interfaces.peers import PeerHash
+from etcdpy.server.interfaces.proposals import Done, Proposer, Result
 from etcdpy.server.requests.membership_changes import member_messages
 from etcdpy.state.cluster.member import decode_members
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner

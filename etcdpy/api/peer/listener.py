@@ -41,10 +41,10 @@ from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.messages import MessageType
-from etcdpy.server.base import renewal_batches
-from etcdpy.server.base.comparison_messages import COMPARE_PATH, Question
-from etcdpy.server.base.damage import DAMAGE_PATH, REPAIR_PATH
-from etcdpy.server.base.space_report import SPACE_PATH
+from etcdpy.server.interfaces import renewal_batches
+from etcdpy.server.interfaces.comparison_messages import COMPARE_PATH, Question
+from etcdpy.server.interfaces.damage import DAMAGE_PATH, REPAIR_PATH
+from etcdpy.server.interfaces.space_report import SPACE_PATH
 from etcdpy.server.process.descriptors import peer_connections_max
 from etcdpy.server.snapshots import BadSnapshot
 from etcdpy.state.cluster.founding import FOUNDING_PATH
@@ -53,7 +53,7 @@ lazy from etcdpy.api.peer.local_member import LocalMember
 lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.api.peer.transport import PeerTransport
 lazy from etcdpy.config.logs.logger import Logger
-lazy from etcdpy.server.core.origin import Lineage
+lazy from etcdpy.server.member.origin import Lineage
 
 # A pipeline message contains at most a few entries of about 1 MiB.
 PIPELINE_BYTES_MAX = 64 * 1024 * 1024

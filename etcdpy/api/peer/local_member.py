@@ -12,12 +12,12 @@ from etcdpy.api.peer.errors import Refused
 from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH
 from etcdpy.api.peer.snapshot_uploads import SnapshotUploads
 from etcdpy.server.agreement.copies import Checked, Recipient
-from etcdpy.server.base.damage import REPAIR_CONTEXT
+from etcdpy.server.interfaces.damage import REPAIR_CONTEXT
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.snapshots import BadSnapshot, ReceivedDatabases, SnapshotReader
 lazy from etcdpy.raft.messages import Message
-lazy from etcdpy.server.base.scheduler import Scheduler
-lazy from etcdpy.server.core.origin import Lineage
+lazy from etcdpy.server.interfaces.scheduler import Scheduler
+lazy from etcdpy.server.member.origin import Lineage
 lazy from etcdpy.server.runtime import Runtime
 
 # Snapshot bytes read per scheduler step. This is small enough to keep a step under its row limit.

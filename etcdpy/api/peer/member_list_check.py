@@ -11,7 +11,7 @@ from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.state.cluster.bootstrap import BootstrapError
 lazy from etcdpy.net.http1.client import HttpClient
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.state.cluster import MemberRecord
 
 TIMEOUT_S = 2.0

@@ -22,7 +22,7 @@ lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.http1.server import HttpServer
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.state.cluster import MemberRecord, Url
 
 PEERS_TIMEOUT_S = 5.0

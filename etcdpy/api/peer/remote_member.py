@@ -38,7 +38,7 @@ from etcdpy.api.peer.streams import (
 from etcdpy.net.tasks import Tasks, cancel_all
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Message, MessageType
-from etcdpy.server.core.origin import UNKNOWN_LINEAGE, Lineage
+from etcdpy.server.member.origin import UNKNOWN_LINEAGE, Lineage
 lazy from etcdpy.api.peer.local_member import Database, LocalMember
 lazy from etcdpy.api.peer.recovery import RecoveryGuard
 lazy from etcdpy.config.logs.logger import Logger

@@ -14,7 +14,7 @@ A leader has voted for itself, so a cluster with a quorum always has a member th
 """
 
 lazy from etcdpy.api.peer.transport import PeerTransport
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 
 # CoreDNS keeps a record for 30 s by default. This leaves time for further caches and a slow control plane.
 WAIT_S_MAX = 120.0

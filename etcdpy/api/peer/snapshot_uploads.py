@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 
 lazy from etcdpy.raft.messages import Snapshot
-lazy from etcdpy.server.base.extension import Extension
+lazy from etcdpy.server.interfaces.extension import Extension
 lazy from etcdpy.server.snapshots import IncomingFile, ReceivedDatabases
 
 

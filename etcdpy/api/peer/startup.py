@@ -6,8 +6,8 @@ from functools import partial
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.url_check import PeerUrlCheck
-from etcdpy.server.background.corruption_check import check_before_start
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
+from etcdpy.server.tasks.corruption_check import check_before_start
 lazy from etcdpy.api.peer.member_list_check import check_member_list
 lazy from etcdpy.api.peer.port import PeerPort
 lazy from etcdpy.server.runtime import Runtime

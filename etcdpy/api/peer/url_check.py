@@ -7,7 +7,7 @@ from typing import Final
 from etcdpy.net.name_lookups import find_addresses
 from etcdpy.server.startup import peer_url
 from etcdpy.state.cluster.urls import Url, valid_urls
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 
 # A member that has not caught up after this many election timeouts may have no way to reach its cluster.
 CATCH_UP_ELECTIONS: Final = 5

@@ -13,11 +13,11 @@ from etcdpy.api.v2.store.dump import import_dump
 from etcdpy.api.v2.store.requests import apply_request
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.raft.messages import ConfChange, ConfChangeType
-from etcdpy.server.base.extension import Extension
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.extension import Extension
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.state.cluster.ids import format_id
 from etcdpy.state.cluster.member import decode_context
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.state.cluster.membership import BucketWriter, Membership
 
 # How often the leader removes expired keys.

@@ -8,12 +8,12 @@ from typing import Final
 
 from etcdpy.api.v2.extension import store_of
 from etcdpy.server.apply.alarms import NOSPACE
-from etcdpy.server.base.errors import NoSpace
+from etcdpy.server.interfaces.errors import NoSpace
 from etcdpy.server.space.allowance import ALLOWED_BYTES
 from etcdpy.state.cluster.member import go_json
 lazy from etcdpy.api.v2.store import V2Store
 lazy from etcdpy.proto.etcdserver_pb2 import Request
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 
 # A key with a value of this total length may always be overwritten: a history of such events takes 2 MiB.
 SHORT_LENGTH_MAX: Final = 1024

@@ -12,8 +12,8 @@ from etcdpy.api.v2.store.events import format_time
 from etcdpy.raft.messages import Message, MessageType
 from etcdpy.server.report.raft_status import GO_STATES
 from etcdpy.state.cluster.ids import format_id
-lazy from etcdpy.server.base.peers import Transport
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.peers import Transport
+lazy from etcdpy.server.member.member import Member
 
 RATE_MESSAGES_MAX = 200
 RATE_SILENCE_S = 1.0

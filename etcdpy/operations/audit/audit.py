@@ -18,7 +18,7 @@ lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.api.rpc.grpc.router import Observe
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.interfaces.proposals import Result
 
 TICK_S: Final = 1.0
 # Repeated failures are summed up, and lost lines reported in the ordinary log, once in this many ticks.

@@ -32,7 +32,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.fast_requests import fast_decode_put
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.stepped_write import Revoked
-from etcdpy.server.base import errors
+from etcdpy.server.interfaces import errors
 from etcdpy.state.auth import AuthError
 from etcdpy.state.lease import LeaseError
 from etcdpy.state.mvcc import Compacted, FutureRevision
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.router import Method
     from etcdpy.operations.audit.operations import Operation
     from etcdpy.operations.audit.recorder import Recorder
-    from etcdpy.server.base.proposals import Done, Response, Result
+    from etcdpy.server.interfaces.proposals import Done, Response, Result
 
 # A Txn can have 100,000 operations. This many are visited in one step of the scheduler.
 STEP_LINES: Final = 256

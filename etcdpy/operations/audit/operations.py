@@ -11,7 +11,7 @@ from etcdpy.proto import election_pb2 as election
 from etcdpy.proto import lock_pb2 as lock
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import name_of
-from etcdpy.server.core.account_log import permission_name
+from etcdpy.server.member.account_log import permission_name
 
 type Subject = Callable[[Any], str]
 

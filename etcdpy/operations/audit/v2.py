@@ -13,7 +13,7 @@ from etcdpy.operations.audit.recorder import ADMIN, ALL, CHANGED, REFUSED, UNCHA
 from etcdpy.state.cluster.membership import MembershipError
 lazy from etcdpy.net.http1.messages import Request as HttpRequest
 lazy from etcdpy.proto.etcdserver_pb2 import Request
-lazy from etcdpy.server.base.proposals import Done, Result
+lazy from etcdpy.server.interfaces.proposals import Done, Result
 
 _VIA: Final = ',"via":"v2"'
 _WRITES: Final = {"PUT": "put", "POST": "put", "DELETE": "delete"}

@@ -16,9 +16,9 @@ from etcdpy.api.v2.extension import V2Extension
 from etcdpy.config.settings import Config
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.apply.requests import decode_entry
-from etcdpy.server.base.errors import UnreadableEntry
-from etcdpy.server.base.platform import DEFAULT_LIMITS, Limits
-from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.interfaces.errors import UnreadableEntry
+from etcdpy.server.interfaces.platform import DEFAULT_LIMITS, Limits
+from etcdpy.server.interfaces.scheduler import Scheduler
 from etcdpy.server.startup.bootstrap import build_state
 from etcdpy.state.auth.tokens import NoTokens
 from etcdpy.state.cluster.member import MalformedMember
@@ -26,9 +26,9 @@ from etcdpy.state.cluster.membership import MembershipError
 from etcdpy.state.mvcc.bulk_compaction import remove_replaced_records
 from etcdpy.storage.backend import Backend, Bucket
 lazy from etcdpy.raft.messages import Entry
-lazy from etcdpy.server.base.extension import Extension
-lazy from etcdpy.server.base.proposals import Result
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.interfaces.extension import Extension
+lazy from etcdpy.server.interfaces.proposals import Result
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.state.auth import AuthInfo, Tokens
 
 # Receives an entry, and the kind, the request and the user that it contains.

@@ -15,7 +15,7 @@ from etcdpy.proto.entry_ids import request_id
 from etcdpy.state.auth.store import ROOT
 lazy from etcdpy.operations.backup.format import Mark, Period
 lazy from etcdpy.raft.messages import Entry
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 
 # The marks of a grant and of its revocation may come from two members, whose clocks and delays differ.
 EXPIRY_MARGIN_S: Final = 10

@@ -23,7 +23,7 @@ from etcdpy.storage.backend.volume import volume_of
 lazy from etcdpy.operations.backup.archive import Archive
 lazy from etcdpy.operations.backup.format import BaseManifest
 lazy from etcdpy.operations.backup.progress import ShowProgress
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 
 GC_THRESHOLD: Final = 100_000
 HEAD_BYTES: Final = 32  # enough to recognise a database

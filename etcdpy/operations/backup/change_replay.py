@@ -15,7 +15,7 @@ lazy from etcdpy.operations.backup.catalog import TimelineCatalog
 lazy from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
 lazy from etcdpy.operations.backup.progress import ShowProgress
 lazy from etcdpy.raft.messages import Entry
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.state.auth import AuthInfo
 lazy from etcdpy.state.mvcc.records import Event
 

@@ -14,7 +14,7 @@ from etcdpy.proto.lease_pb2 import Lease as StoredLease
 from etcdpy.proto.names import decode_name, printable_name
 from etcdpy.state.mvcc.hash import run_job
 from etcdpy.storage.backend import Bucket
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 
 NAMES_SHOWN_MAX: Final = 10
 # The parts of a state that are equal on all members. Their names appear in the report of `verify`.

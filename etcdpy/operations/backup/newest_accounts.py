@@ -12,7 +12,7 @@ from etcdpy.operations.backup.comparison import Accounts
 from etcdpy.operations.backup.errors import DamagedError
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.requests import kind_of
-from etcdpy.server.base.errors import UnreadableEntry
+from etcdpy.server.interfaces.errors import UnreadableEntry
 from etcdpy.storage.backend import NAMES, Backend, Bucket
 lazy from etcdpy.operations.backup.progress import ShowProgress
 lazy from etcdpy.operations.backup.replay import Replay

@@ -17,11 +17,11 @@ from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestor
 from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.progress import ShowProgress, no_progress
 from etcdpy.operations.backup.workspace import workspace
-from etcdpy.server.base.errors import UnreadableEntry
+from etcdpy.server.interfaces.errors import UnreadableEntry
 from etcdpy.storage.backend import BackendError
 lazy from etcdpy.operations.backup.decision import Choice
 lazy from etcdpy.raft.messages import Entry
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.state.mvcc import Store
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from etcdpy.operations.backup.replay import apply_segment
 lazy from etcdpy.operations.backup.catalog import TimelineCatalog
 lazy from etcdpy.operations.backup.format import BaseManifest
 lazy from etcdpy.operations.backup.progress import ShowProgress
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 
 
 @dataclass(slots=True)

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from itertools import accumulate
 from typing import Final, NamedTuple, TypedDict
 
-from etcdpy.server.core.counters import REQUEST_BOUNDS
+from etcdpy.server.member.counters import REQUEST_BOUNDS
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 
 INTERVAL_S = 5.0

@@ -20,7 +20,7 @@ from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.client.rpcs import UnaryRpc
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.interfaces.proposals import Result
 
 # Timeout for calls into the event loop, so that the thread exits if the loop has stopped.
 LOOP_WAIT_S: Final = 30.0

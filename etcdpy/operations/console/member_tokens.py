@@ -15,7 +15,7 @@ from typing import Final
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.proto.rpc_pb2 import AuthenticateResponse
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
-lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.interfaces.proposals import Result
 
 # Beyond this, the oldest is dropped, and its user is logged in once more when needed.
 TOKENS_MAX: Final = 256

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from etcdpy.foundation.metrics import labels
 from etcdpy.server.report.metric_names import family
 lazy from etcdpy.foundation.metrics import Family
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 
 # Members dial their peers ten times a second, so one that is silent for this long has stopped.
 SILENCE_S: Final = 5.0

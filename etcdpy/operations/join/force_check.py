@@ -12,7 +12,7 @@ from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH, identity_headers
 from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.api.peer.port import peer_client
 from etcdpy.operations.join.waiting_port import WaitingPort
-from etcdpy.server.core.origin import Lineage
+from etcdpy.server.member.origin import Lineage
 from etcdpy.server.startup.bootstrap import StoredCluster, layout
 from etcdpy.server.startup.force_flag import FORCED_NAME
 from etcdpy.state.cluster.bootstrap import BootstrapError

@@ -38,7 +38,7 @@ lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.http1.client import HttpClient
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 
 PAUSE_S_MIN = 0.05
 PAUSE_S_MAX = 0.5

@@ -12,7 +12,7 @@ from etcdpy.foundation.text_input import read_password_file
 from etcdpy.state.auth import AuthError, passwords
 from etcdpy.state.auth.store import ROOT
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 
 CHECK_INTERVAL_S: Final = 2.0
 

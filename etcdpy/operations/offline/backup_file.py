@@ -21,7 +21,7 @@ from etcdpy.operations.offline.file_kind import HEAD_BYTES, damaged, foreign, ha
 from etcdpy.operations.offline.log_lines import log_warning
 from etcdpy.operations.offline.unflushed import check_against_log
 from etcdpy.operations.offline.unpacking import open_unpacked
-from etcdpy.server.base.extension import Extension
+from etcdpy.server.interfaces.extension import Extension
 from etcdpy.server.snapshots import database, describe
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, BackendCorrupt, Bucket

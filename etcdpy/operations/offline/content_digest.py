@@ -1,4 +1,4 @@
-"""The digest of a restored database, which becomes the member's origin (see `server.core.origin`).
+"""The digest of a restored database, which becomes the member's origin (see `server.member.origin`).
 
 Members may be restored from the snapshots of different members, so the digest covers only what those have in
 common: the revision, the current keys, the lease ids, the alarms, the users and the roles. It leaves out old
@@ -15,7 +15,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from etcdpy.proto.auth_pb2 import Role, User
-from etcdpy.server.core.origin import ORIGIN_BYTES
+from etcdpy.server.member.origin import ORIGIN_BYTES
 from etcdpy.state.auth.store import ENABLED_KEY
 from etcdpy.state.mvcc.compaction import FINISHED, compacted_revision, stored_revision
 from etcdpy.state.mvcc.records import main_of

@@ -11,7 +11,7 @@ from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.offline.stopped_member import StoppedMember, read_member
-from etcdpy.server.base.scheduler import ROWS_MAX
+from etcdpy.server.interfaces.scheduler import ROWS_MAX
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.bootstrap import HEAD_BYTES, IDENTITY_IDS, IDENTITY_KEY, Layout
 from etcdpy.state.cluster.ids import parse_id

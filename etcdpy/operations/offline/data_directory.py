@@ -31,13 +31,13 @@ from etcdpy.operations.offline.ownership import Owner, find_owner, hand_over, ha
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.raft import codec as raft_codec
-from etcdpy.server.core.origin import ORIGIN_BYTES, ORIGIN_NAME, RESTORED_KEY
-from etcdpy.server.core.stored_id import encode_id
+from etcdpy.server.member.origin import ORIGIN_BYTES, ORIGIN_NAME, RESTORED_KEY
+from etcdpy.server.member.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError, Bucket
 lazy from etcdpy.raft.messages import HardState, Snapshot
-lazy from etcdpy.server.core.member import Identity
+lazy from etcdpy.server.member.member import Identity
 
 MEMBER_DIRECTORY: Final = "member"
 # What a new volume contains: under Compose, on ext4, ZFS and NetApp's NFS, under macOS, and under Windows.
@@ -165,7 +165,7 @@ def finish_log(
 
 
 def record_origin(layout: Layout, origin: int) -> None:
-    """Mark a finished database and log as the beginning of a new cluster. See `server.core.origin`.
+    """Mark a finished database and log as the beginning of a new cluster. See `server.member.origin`.
 
     Raises:
         CommandError: the database cannot be written.

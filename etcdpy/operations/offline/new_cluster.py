@@ -10,8 +10,8 @@ from etcdpy.operations.offline.data_directory import create_log, finish_log, rec
 from etcdpy.operations.offline.database import Contents, Position, write_database
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfState, HardState, Snapshot
-from etcdpy.server.core.member import Identity
-from etcdpy.server.core.origin import UNBUMPED_KEY
+from etcdpy.server.member.member import Identity
+from etcdpy.server.member.origin import UNBUMPED_KEY
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, Layout, first_entries
 from etcdpy.state.cluster.bootstrap import Cluster, check_advertised_urls, new_cluster
 from etcdpy.state.cluster.urls import parse_initial_cluster, parse_urls

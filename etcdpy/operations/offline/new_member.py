@@ -12,7 +12,7 @@ from etcdpy.operations.offline.database import Contents
 from etcdpy.operations.offline.new_cluster import write_member
 from etcdpy.proto.rpc_pb2 import AlarmMember
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
-from etcdpy.server.base.extension import Extension
+from etcdpy.server.interfaces.extension import Extension
 from etcdpy.server.report.backup_settings import ORIGIN_KEY, PLACE_KEY, SETTINGS_KEY, Origin
 from etcdpy.server.snapshots import database, describe
 from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY, Layout

@@ -19,7 +19,7 @@ from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Entry, EntryType, HardState
 from etcdpy.server.apply.old_requests import EXTENSION
 from etcdpy.server.apply.requests import decode_entry
-from etcdpy.server.core.member import Identity
+from etcdpy.server.member.member import Identity
 from etcdpy.server.startup.bootstrap import Layout, restored_snapshot
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.membership import Membership, MembershipError

@@ -26,7 +26,7 @@ from etcdpy.operations.recover.timeline_facts import TimelineChoice, add_members
 lazy from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 lazy from etcdpy.operations.recover.requests import Build
 lazy from etcdpy.raft.messages import Entry
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.state.cluster.v2_format import ClusterState
 lazy from etcdpy.state.mvcc.key_index import Row
 

@@ -12,7 +12,7 @@ from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.recover.description import DescriptionSource, is_description
 from etcdpy.operations.recover.requests import SNAPSHOT
-from etcdpy.server.core.origin import ORIGIN_NAME
+from etcdpy.server.member.origin import ORIGIN_NAME
 
 ARCHIVE: Final = "archive"
 

@@ -35,10 +35,10 @@ from etcdpy.operations.salvage.rebuild import LEASE_TTL_MIN_S, open_database
 from etcdpy.operations.salvage.source import salvaged_data, write_report
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
-from etcdpy.server.base.errors import UnreadableEntry
-from etcdpy.server.core.history_id import HISTORY_ID_NAME
-from etcdpy.server.core.origin import ORIGIN_NAME
-from etcdpy.server.core.stored_id import decode_id
+from etcdpy.server.interfaces.errors import UnreadableEntry
+from etcdpy.server.member.history_id import HISTORY_ID_NAME
+from etcdpy.server.member.origin import ORIGIN_NAME
+from etcdpy.server.member.stored_id import decode_id
 from etcdpy.server.report.backup_settings import PLACE_KEY
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, IDENTITY_IDS, IDENTITY_KEY
@@ -60,7 +60,7 @@ from etcdpy.storage.wal.entry_reader import EntryUnavailable
 lazy from etcdpy.operations.recover.old_members import OldMembers
 lazy from etcdpy.operations.recover.requests import Build
 lazy from etcdpy.raft.messages import Entry
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.server.startup.bootstrap import Layout
 lazy from etcdpy.state.mvcc.key_index import Row
 

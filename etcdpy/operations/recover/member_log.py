@@ -15,7 +15,7 @@ from etcdpy.proto import raft_pb2, wal_pb2
 from etcdpy.proto.wire.entry_head import read_entry_head
 from etcdpy.raft.errors import RaftError
 from etcdpy.server.apply.requests import kind_of
-from etcdpy.server.core.member import Identity
+from etcdpy.server.member.member import Identity
 from etcdpy.state.cluster.v2_format import load_store
 from etcdpy.storage import wal
 from etcdpy.storage.wal.record import RecordKind

@@ -59,7 +59,7 @@ from etcdpy.operations.recover.source import MemberSource
 from etcdpy.operations.recover.way_back import find_rejected
 from etcdpy.operations.salvage.accounts import with_root_password
 from etcdpy.operations.salvage.source import check_source, read_root_password
-from etcdpy.server.base.errors import UnreadableEntry
+from etcdpy.server.interfaces.errors import UnreadableEntry
 from etcdpy.server.report.backup_settings import ORIGIN_KEY, Origin
 from etcdpy.state.auth.store import ENABLED_KEY
 from etcdpy.state.mvcc import CorruptStore

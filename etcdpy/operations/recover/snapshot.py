@@ -34,7 +34,7 @@ from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
 lazy from etcdpy.operations.recover.directory import DirectorySource
 lazy from etcdpy.operations.recover.requests import Build
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 
 # The log that continues a snapshot must have written this many of its newest records.
 _COMPARED_RECORDS: Final = 10

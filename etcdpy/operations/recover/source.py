@@ -13,7 +13,7 @@ lazy from etcdpy.operations.recover.facts import Facts, Fingerprint
 lazy from etcdpy.operations.recover.old_members import OldMembers
 lazy from etcdpy.operations.recover.requests import Build
 lazy from etcdpy.raft.messages import Entry
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.state.mvcc.key_index import Row
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ lazy from sqlite3 import Connection
 from etcdpy.operations.salvage.report import Fate, SalvageReport
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc.index_scan import range_bound
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 
 _KEYS_PER_FLUSH: Final = 64
 

@@ -33,7 +33,7 @@ from etcdpy.operations.salvage.small import SmallTable, read_small_table
 from etcdpy.operations.salvage.tables import Tables
 from etcdpy.operations.salvage.unnamed import restore_unnamed
 from etcdpy.operations.salvage.v2 import rebuild_v2
-from etcdpy.server.core.origin import ORIGIN_NAME
+from etcdpy.server.member.origin import ORIGIN_NAME
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY, Layout
 from etcdpy.state.mvcc.compaction import FINISHED, SCHEDULED
@@ -42,7 +42,7 @@ from etcdpy.state.mvcc.records import encode_revision, main_of
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.buckets import DIGESTED
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 
 _SMALL: Final = tuple(bucket for bucket in DIGESTED if bucket not in (Bucket.ATTACHMENTS, Bucket.COUNTS))
 # The new member raises each TTL to its own minimum.

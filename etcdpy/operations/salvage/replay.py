@@ -27,13 +27,13 @@ from etcdpy.proto.wire.kv_requests import (
     ranges_read,
 )
 from etcdpy.server.apply.old_requests import EXTENSION
-from etcdpy.server.base.errors import UnreadableEntry
+from etcdpy.server.interfaces.errors import UnreadableEntry
 from etcdpy.state.auth.store import ROOT
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
 lazy from etcdpy.operations.salvage.accounts import Accounts
 lazy from etcdpy.proto.raft_pb2 import Entry as WireEntry
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.state.auth import AuthInfo
 
 # The requests that can take access away. A grant of a permission can replace a wider one.

@@ -13,7 +13,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut
 from etcdpy.state.mvcc.index_scan import range_bound
 lazy from etcdpy.operations.salvage.keys import Keys
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.state.auth import AuthInfo
 
 _FLUSHED_KEYS: Final = 64

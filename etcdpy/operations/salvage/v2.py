@@ -9,7 +9,7 @@ from etcdpy.api.v2.extension import V2Extension
 from etcdpy.api.v2.store.node import Node
 from etcdpy.api.v2.store.rows import META_KEY, RowWriter
 from etcdpy.operations.offline.stopped_member import MemoryBuckets, replay_into
-from etcdpy.server.base.extension import CorruptExtension
+from etcdpy.server.interfaces.extension import CorruptExtension
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 from etcdpy.state.cluster.membership import CorruptMembership, Membership
 from etcdpy.storage.backend import Bucket

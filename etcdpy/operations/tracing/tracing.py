@@ -26,7 +26,7 @@ from etcdpy.config.validation import SAMPLING_RATE_MAX
 from etcdpy.operations.tracing.calls import KeepAliveCall, ServerCall, TracedCall, WatchCall
 from etcdpy.operations.tracing.operations import OPERATIONS
 from etcdpy.proto.rpc_pb2 import LeaseGrantRequest
-from etcdpy.server.base.errors import (
+from etcdpy.server.interfaces.errors import (
     CallerCanceled,
     CallerDeadline,
     RequestTooLarge,
@@ -39,7 +39,7 @@ from etcdpy.state.cluster.urls import is_loopback
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.server.base.proposals import Done, Result
+lazy from etcdpy.server.interfaces.proposals import Done, Result
 lazy from etcdpy.server.requests.member_api import MemberApi
 
 # The instrumentation scopes that etcd 3.7 reports. Its RPC spans come from the otelgrpc library.

@@ -20,7 +20,7 @@ The following codecs also use the primitives, but live in higher layers with the
     state.mvcc.store                    recognizes the put that created a key
     state.mvcc.record_import            builds index entries from the key-values of a snapshot
     server.apply.requests               the envelope of a log entry, with its user
-    server.base.proposals               request IDs
+    server.interfaces.proposals         request IDs
     api.rpc.services.large_response     a Txn response around ranges that are read in steps
     api.rpc.services.watch              the watch ID and the fragment flag
     api.peer.codec                      the frames of Raft streams

@@ -25,10 +25,10 @@ from etcdpy.server.agreement.peer import Gathering, Peer
 from etcdpy.server.agreement.standing import Standing
 from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.agreement.trail import Trail
-from etcdpy.server.base.comparison_messages import Answer, DataReport, Found, Mark, Question, Span, Sums
-lazy from etcdpy.server.base.peers import Peers
-lazy from etcdpy.server.base.platform import Platform
-lazy from etcdpy.server.core.member import Member
+from etcdpy.server.interfaces.comparison_messages import Answer, DataReport, Found, Mark, Question, Span, Sums
+lazy from etcdpy.server.interfaces.peers import Peers
+lazy from etcdpy.server.interfaces.platform import Platform
+lazy from etcdpy.server.member.member import Member
 
 type Done = Callable[[], None]
 

@@ -9,11 +9,11 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from etcdpy.server.agreement.copy_decision import Copy, find_copy_obstacle
-from etcdpy.server.base.comparison_messages import Found
+from etcdpy.server.interfaces.comparison_messages import Found
 lazy from etcdpy.server.agreement.comparison import Comparison
 lazy from etcdpy.server.agreement.peer import Peer
-lazy from etcdpy.server.base.platform import Timer
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.platform import Timer
+lazy from etcdpy.server.member.member import Member
 
 # Called with why the database must not be sent, or with "".
 type Checked = Callable[[str], None]

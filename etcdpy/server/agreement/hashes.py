@@ -6,9 +6,9 @@ from typing import Final
 
 from etcdpy.state.mvcc.hash import KeepSet
 from etcdpy.storage.backend import READ_ERRORS
-lazy from etcdpy.server.base.peers import PeerHash, PeerRequests
-lazy from etcdpy.server.base.platform import Timer
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.peers import PeerHash, PeerRequests
+lazy from etcdpy.server.interfaces.platform import Timer
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.state.mvcc import HashKV
 
 type ComputeHash = Callable[[int, Callable[[HashKV | None, Exception | None], None]], None]

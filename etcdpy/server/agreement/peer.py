@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.server.agreement import KEYS
 
 if TYPE_CHECKING:
-    from etcdpy.server.base.comparison_messages import Answer, Mark
+    from etcdpy.server.interfaces.comparison_messages import Answer, Mark
 
     Done = Callable[[], None]
 

@@ -4,9 +4,9 @@ from collections.abc import Callable, Collection
 
 from etcdpy.server.agreement import DECIDE, KEYS, MANUAL, SUBJECTS
 from etcdpy.server.agreement.votes import Evidence, count_votes, is_disputed, is_undecided, worst_damage
-from etcdpy.server.base.comparison_messages import DataReport, Found
+from etcdpy.server.interfaces.comparison_messages import DataReport, Found
 lazy from etcdpy.server.agreement.disagreement import Difference, Disagreement
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 
 type Scrub = Callable[[Callable[[], None]], None]
 

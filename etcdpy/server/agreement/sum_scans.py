@@ -11,12 +11,12 @@ from typing import Final
 
 from google_crc32c import extend
 
-from etcdpy.server.base.comparison_messages import Span, Sums
+from etcdpy.server.interfaces.comparison_messages import Span, Sums
 from etcdpy.state.mvcc.hash import joined
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, main_of
 from etcdpy.storage.backend import READ_ERRORS, BackendError, Bucket
-lazy from etcdpy.server.base.platform import Timer
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.platform import Timer
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.state.mvcc import Store
 
 type Done = Callable[[Sums | None], None]

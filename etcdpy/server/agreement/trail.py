@@ -2,10 +2,10 @@
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.server.base.comparison_messages import Mark
+from etcdpy.server.interfaces.comparison_messages import Mark
 
 if TYPE_CHECKING:
-    from etcdpy.server.core.state import State
+    from etcdpy.server.member.state import State
 
 # This many entries are kept. Members that are further apart are compared once they have caught up, and
 # nothing is missed, because the digest is a running sum.

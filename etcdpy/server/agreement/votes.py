@@ -6,7 +6,7 @@ from itertools import combinations
 from typing import TYPE_CHECKING, NamedTuple
 
 from etcdpy.server.agreement import KEYS
-from etcdpy.server.base.comparison_messages import DataReport, Found
+from etcdpy.server.interfaces.comparison_messages import DataReport, Found
 lazy from etcdpy.state.mvcc.errors import Finding
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from etcdpy.server.apply.request_kinds import RequestKind
 from etcdpy.server.apply.short_writes import EMPTY_RESPONSE, apply_delete_key, apply_short_txn
 from etcdpy.server.apply.stepped_write import SteppedWrite
 from etcdpy.server.apply.txn import apply_put
-from etcdpy.server.base.errors import (
+from etcdpy.server.interfaces.errors import (
     AppliedWithoutSpace,
     Corrupt,
     NoSpace,
@@ -24,7 +24,7 @@ from etcdpy.server.base.errors import (
     ServerError,
     UnreadableResponse,
 )
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.version import Version
 from etcdpy.state.lease import LeaseError
@@ -39,8 +39,8 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.alarms import Alarms
     from etcdpy.server.apply.permissions import PermissionChecks
     from etcdpy.server.apply.quota import Quota
-    from etcdpy.server.base.extension import Extension
-    from etcdpy.server.base.proposals import Response
+    from etcdpy.server.interfaces.extension import Extension
+    from etcdpy.server.interfaces.proposals import Response
     from etcdpy.state.auth import AuthInfo, AuthStore
     from etcdpy.state.cluster.membership import Membership
     from etcdpy.state.lease import Lessor

@@ -13,7 +13,7 @@ from typing import Final
 
 from etcdpy.server.apply.lookups import lookups_of_entry
 from etcdpy.server.apply.stepped_write import STAGED_ROWS_MAX
-from etcdpy.server.base.scheduler import ROWS_MAX
+from etcdpy.server.interfaces.scheduler import ROWS_MAX
 from etcdpy.storage.backend.budget import UNLIMITED, StepBudget
 from etcdpy.storage.backend.fetching import THREADS_MAX, Queue
 from etcdpy.storage.backend.lookups import FETCHED_BYTES_MAX

@@ -4,7 +4,7 @@ Such an entry is a bare `etcdserverpb.Request`. It differs from an `InternalRaft
 which holds a method name (`PUT`) instead of a message. Note that some method names also parse as a message.
 
 Requests that set member attributes or the cluster version are converted to the equivalent v3 request. All
-others are handled by the extension (`server.base.extension`).
+others are handled by the extension (`server.interfaces.extension`).
 """
 
 from google.protobuf.message import DecodeError, Message

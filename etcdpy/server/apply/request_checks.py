@@ -7,7 +7,7 @@ client receives only the first error.
 from bisect import bisect_left, bisect_right
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.server.base.errors import (
+from etcdpy.server.interfaces.errors import (
     DuplicateKey,
     EmptyKey,
     InvalidSortOption,

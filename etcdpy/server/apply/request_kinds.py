@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.base.proposals import Response
+    from etcdpy.server.interfaces.proposals import Response
     from etcdpy.state.auth import AuthInfo
 
 

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Final, cast
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import txn as txns
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
-from etcdpy.server.base.errors import ServerError, UnreadableResponse
+from etcdpy.server.interfaces.errors import ServerError, UnreadableResponse
 from etcdpy.state.lease import LeaseError
 from etcdpy.state.mvcc import CorruptStore, MvccError
 from etcdpy.storage.backend.budget import StepBudget
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedTxn
-    from etcdpy.server.base.proposals import Response
+    from etcdpy.server.interfaces.proposals import Response
     from etcdpy.state.lease import Lessor
     from etcdpy.state.mvcc import Store, WriteTxn
     from etcdpy.state.mvcc.watch import WatchHub

@@ -28,7 +28,7 @@ from etcdpy.proto.wire.responses import PART_BYTES_MIN, encode_operation_header,
 from etcdpy.server.apply.compares import RangeCompares, key_compare_holds
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse, OpenRange
 from etcdpy.server.apply.steps import Steps, run_to_end
-from etcdpy.server.base.errors import KeyNotFound
+from etcdpy.server.interfaces.errors import KeyNotFound
 from etcdpy.state.lease import LeaseNotFound
 from etcdpy.state.mvcc import Compacted, FutureRevision
 from etcdpy.storage.backend import READ_ERRORS

@@ -18,11 +18,11 @@ from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.entry_fetches import EntryFetches
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.requests import decode_entry
-from etcdpy.server.base.errors import Damaged, NoSpace, PermanentlyRemoved, UnreadableEntry
-from etcdpy.server.base.proposals import Result
-from etcdpy.server.base.scheduler import SLICE_S
-from etcdpy.server.core import member_log
-from etcdpy.server.core.account_log import ACCOUNT_KINDS, log_change, version_of
+from etcdpy.server.interfaces.errors import Damaged, NoSpace, PermanentlyRemoved, UnreadableEntry
+from etcdpy.server.interfaces.proposals import Result
+from etcdpy.server.interfaces.scheduler import SLICE_S
+from etcdpy.server.member import member_log
+from etcdpy.server.member.account_log import ACCOUNT_KINDS, log_change, version_of
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.membership import MembershipError
 from etcdpy.storage.backend.budget import UNLIMITED, StepBudget
@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Entry
     from etcdpy.server.agreement.trail import Trail
-    from etcdpy.server.background.tasks import BackgroundTasks
-    from etcdpy.server.core.member import Member
+    from etcdpy.server.member.member import Member
+    from etcdpy.server.tasks.tasks import BackgroundTasks
     from etcdpy.state.auth import AuthInfo
     from etcdpy.storage.backend import BackendError
 

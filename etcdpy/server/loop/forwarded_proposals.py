@@ -8,7 +8,7 @@ the new leader. The buffer holds the only copy of each proposal, so each is stil
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.server.core.inbox import PROPOSAL_OVERHEAD_BYTES
+from etcdpy.server.member.inbox import PROPOSAL_OVERHEAD_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable

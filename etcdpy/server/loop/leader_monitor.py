@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Message
     from etcdpy.raft.raw_node import RawNode
-    from etcdpy.server.base.peers import Connections
+    from etcdpy.server.interfaces.peers import Connections
 
 # Heartbeat intervals without a message from the leader before it counts as dead. A refused connection alone
 # is not enough, because the leader may still be able to reach this member.

@@ -14,20 +14,20 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.server.apply.requests import kind_of
-from etcdpy.server.base.errors import (
+from etcdpy.server.interfaces.errors import (
     CallerDeadline,
     Timeout,
     TimeoutDueToConnectionLost,
     TimeoutDueToLeaderFail,
 )
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.proposals import Result
 
 if TYPE_CHECKING:
     from etcdpy.raft.messages import Message
-    from etcdpy.server.base.peers import Connections
-    from etcdpy.server.base.proposals import PendingProposal
-    from etcdpy.server.core.inbox import AcceptingTerm
-    from etcdpy.server.core.member import Member
+    from etcdpy.server.interfaces.peers import Connections
+    from etcdpy.server.interfaces.proposals import PendingProposal
+    from etcdpy.server.member.inbox import AcceptingTerm
+    from etcdpy.server.member.member import Member
 
 _NAME: Final = "lost_proposals"
 

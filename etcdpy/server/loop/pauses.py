@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.base.proposals import Proposer
+    from etcdpy.server.interfaces.proposals import Proposer
 
 # A follower's ticks can be two intervals apart. A gap that is longer by this much is a pause.
 PAUSE_S_MIN: Final = 0.3

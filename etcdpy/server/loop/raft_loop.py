@@ -16,28 +16,28 @@ from mypy_extensions import mypyc_attr
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.raft.messages import MessageType, Role
 from etcdpy.server.apply.repeated_logins import repeat_forwarded_login
-from etcdpy.server.base.damage import PhaseTrigger
-from etcdpy.server.base.errors import LeaderChanged
-from etcdpy.server.base.proposals import Result
-from etcdpy.server.core import member_log
+from etcdpy.server.interfaces.damage import PhaseTrigger
+from etcdpy.server.interfaces.errors import LeaderChanged
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.server.loop.committed_entries import CommittedEntries
 from etcdpy.server.loop.forwarded_proposals import ForwardedProposals
 from etcdpy.server.loop.leader_monitor import LeaderMonitor
 from etcdpy.server.loop.lost_proposals import LostProposals
 from etcdpy.server.loop.pauses import Pauses
+from etcdpy.server.member import member_log
 from etcdpy.server.repair.stalls import STALL_TIMEOUTS, extra_flush_s
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from etcdpy.raft.messages import Message, Ready, Snapshot, SoftState
-    from etcdpy.server.background.tasks import BackgroundTasks
-    from etcdpy.server.base.peers import Peers, Transport
-    from etcdpy.server.core.member import Member
-    from etcdpy.server.core.state import State
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
+    from etcdpy.server.interfaces.peers import Peers, Transport
     from etcdpy.server.loop.ticker import Ticker
+    from etcdpy.server.member.member import Member
+    from etcdpy.server.member.state import State
     from etcdpy.server.repair.stalls import RecentStalls
+    from etcdpy.server.tasks.tasks import BackgroundTasks
 
 # Raft can commit entries faster than the member applies them, and they wait in memory. So new proposals wait
 # while more than this many committed entries are unapplied.

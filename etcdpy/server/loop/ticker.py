@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.foundation.periodic import Cancellable, PeriodicActions
-    from etcdpy.server.base.platform import MemberLoop
+    from etcdpy.server.interfaces.platform import MemberLoop
 
 # How late a heartbeat may be before the follower's own timer fires, unless half an interval is less.
 # A follower's `etcdpy_event_loop_delay_seconds` includes this time.

@@ -12,7 +12,7 @@ from typing import Any
 lazy from asyncio import AbstractEventLoop
 
 lazy from etcdpy.config.logs.logger import Logger
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 
 # Emergency memory reserve. It is released when an allocation fails, to leave enough memory for closing the
 # connection and logging. `bytes` does not touch the pages, so the reserve only costs address space.

@@ -15,7 +15,7 @@ operator would have to remove the member and add it again.
     scrubber          reading the whole database slowly, to find damage early
     stand_in          the empty database of a member that cannot open its own
 
-What was found is recorded in `server.base.damage`. The invariants are:
+What was found is recorded in `server.interfaces.damage`. The invariants are:
 
 - Only the database is replaced. The member keeps its log, its vote and its id, and goes on voting.
 - An entry that needs damaged data is never failed. It waits for the repair.

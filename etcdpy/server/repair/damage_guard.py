@@ -1,4 +1,4 @@
-"""Decides what the clients of a member get whose database is not healthy (see `server.base.damage`).
+"""Decides what the clients of a member get whose database is not healthy (see `server.interfaces.damage`).
 
     the member is    requests that need its data
     ---------------  --------------------------------------------------------------------------
@@ -30,8 +30,15 @@ from etcdpy.proto.wire.kv_requests import (
     ranges_read,
 )
 from etcdpy.server.apply.compares import RangeCompares
-from etcdpy.server.base.damage import Phase
-from etcdpy.server.base.errors import Damaged, DataLoss, FlushStalled, Outvoted, Undecided, UnreadableResponse
+from etcdpy.server.interfaces.damage import Phase
+from etcdpy.server.interfaces.errors import (
+    Damaged,
+    DataLoss,
+    FlushStalled,
+    Outvoted,
+    Undecided,
+    UnreadableResponse,
+)
 from etcdpy.state.mvcc.errors import Compacted, Finding
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_index import BAD_ENTRY, entry_at
@@ -39,7 +46,7 @@ from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
 from etcdpy.storage.backend import READ_ERRORS, Backend, Bucket, DamagedRecord
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.state.mvcc import Store
 
 type Checked = Callable[[Exception | None], None]

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from etcdpy.server.base.damage import Health
+from etcdpy.server.interfaces.damage import Health
 
 # The bounds of the time for which a stalled leader waits, if it has a reason to doubt that a hand-over helps.
 # The wait doubles with each recent hand-over, so that equally slow disks do not pass the leadership around.

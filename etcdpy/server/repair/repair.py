@@ -11,7 +11,7 @@ lazy from pathlib import Path
 
 from etcdpy.foundation.advice import fit_to_place
 from etcdpy.foundation.systems.files import PINS_MAPPED_FILES
-from etcdpy.server.base.damage import Health, PhaseTrigger
+from etcdpy.server.interfaces.damage import Health, PhaseTrigger
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.repair.failed_transfers import FailedTransfers
 from etcdpy.server.repair.file_decisions import (
@@ -42,9 +42,9 @@ from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError
 lazy from etcdpy.raft.messages import Snapshot
 lazy from etcdpy.server.agreement.standing import Standing
-lazy from etcdpy.server.base.peers import PeerHealth, PeerRequests
-lazy from etcdpy.server.base.platform import Platform
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.peers import PeerHealth, PeerRequests
+lazy from etcdpy.server.interfaces.platform import Platform
+lazy from etcdpy.server.member.member import Member
 
 POLL_INTERVAL_S = 0.5
 SPACE_CHECK_S = 1.0

@@ -11,8 +11,8 @@ from etcdpy.storage.backend import Backend, BackendCorrupt
 from etcdpy.storage.backend.errors import READ_ERRORS
 from etcdpy.storage.backend.fetching import Lookups, Queue
 from etcdpy.storage.backend.lookups import fetch_small_buckets
-lazy from etcdpy.server.base.platform import Platform
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.platform import Platform
+lazy from etcdpy.server.member.member import Member
 
 # The delay of a pass after a start, or after the database was replaced.
 START_DELAY_S: Final = 1.0

@@ -10,7 +10,7 @@ from enum import Enum, auto
 from typing import Final
 
 from etcdpy.server.agreement.votes import Evidence, may_be_replaced_by
-from etcdpy.server.base.damage import Health
+from etcdpy.server.interfaces.damage import Health
 from etcdpy.server.repair import obstacles
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 lazy from etcdpy.server.repair.obstacles import Obstacle

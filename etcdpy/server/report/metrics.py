@@ -18,11 +18,11 @@ from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.report.container import has_container_network
 from etcdpy.server.report.metric_names import family, single, times
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.server.background.tasks import BackgroundTasks
-lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.server.disk.log_writer import RaftStorage
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.server.space.space import Space
 lazy from etcdpy.server.startup.force_flag import ForceFlag
+lazy from etcdpy.server.tasks.tasks import BackgroundTasks
 
 _COMMIT_BOUNDS = doubling(0.001, 14)
 _INDEX_BOUNDS = doubling(0.5, 14)

@@ -13,8 +13,8 @@ from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.repair.damage_guard import quoted
 from etcdpy.server.report.status_codes import StatusCode, with_code
 from etcdpy.state.cluster.version import Version
-lazy from etcdpy.server.core.member import Member
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.member import Member
+lazy from etcdpy.server.member.state import State
 
 # The storage version reported for etcd 3.5 and earlier clusters, which do not store one.
 FIRST_SCHEMA: Final = Version(3, 5)

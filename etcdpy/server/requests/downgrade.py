@@ -1,7 +1,7 @@
 """Handles client requests to validate, enable or cancel a downgrade by one minor version.
 
 Enabling a downgrade stores a downgrade job in the replicated state. While the job exists, the leader lowers
-the cluster version (`background.cluster_version`), so that members running the older release can join. The
+the cluster version (`tasks.cluster_version`), so that members running the older release can join. The
 leader removes the job when all members run that release. As in etcd 3.6, requests are checked after a
 linearizable read.
 """
@@ -10,16 +10,16 @@ from functools import partial
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.membership_pb2 import DowngradeInfoSetRequest
-from etcdpy.server.base.errors import (
+from etcdpy.server.interfaces.errors import (
     ClusterVersionUnavailable,
     DowngradeInProcess,
     InvalidDowngradeTargetVersion,
     ServerError,
     WrongDowngradeVersionFormat,
 )
-from etcdpy.server.base.proposals import Done, Result, on_success
+from etcdpy.server.interfaces.proposals import Done, Result, on_success
 from etcdpy.state.cluster.version import BadVersion, Version
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.state.cluster.membership import Membership
 
 

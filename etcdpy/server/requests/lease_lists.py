@@ -9,11 +9,11 @@ from collections.abc import Callable, Iterable
 from itertools import islice, repeat
 from typing import Any
 
-from etcdpy.server.base.errors import ServerError
+from etcdpy.server.interfaces.errors import ServerError
 from etcdpy.state.auth import AuthError
 from etcdpy.storage.backend import READ_ERRORS
 lazy from etcdpy.server.apply.steps import Steps
-lazy from etcdpy.server.base.scheduler import Scheduler
+lazy from etcdpy.server.interfaces.scheduler import Scheduler
 lazy from etcdpy.state.lease.lessor import Lease
 
 type Listed = Callable[[Exception | None], None]

@@ -19,13 +19,13 @@ from typing import Any, Protocol
 from etcdpy.foundation.addresses import host_of
 from etcdpy.foundation.text_input import BOM
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
-from etcdpy.server.base.proposals import Done, Result, on_success
+from etcdpy.server.interfaces.proposals import Done, Result, on_success
 from etcdpy.server.requests.caller_queue import CallerQueue
 from etcdpy.state.auth import AuthError, passwords
 from etcdpy.state.auth.errors import AuthFailed
 lazy from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.server.base.platform import Worker
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.platform import Worker
+lazy from etcdpy.server.member.member import Member
 
 type Hashed = Callable[[str | None, Exception | None], None]
 

@@ -10,16 +10,16 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.requests import decode_body
-from etcdpy.server.background.usage_scans import UsageScans
-from etcdpy.server.base.errors import BadLeaderTransferee, NoSpace, NotLeader, ServerError
-from etcdpy.server.base.proposals import Result, on_success
-from etcdpy.server.base.renewal_batches import MUST_WAIT
-from etcdpy.server.core.history_id import REFUSED
+from etcdpy.server.interfaces.errors import BadLeaderTransferee, NoSpace, NotLeader, ServerError
+from etcdpy.server.interfaces.proposals import Result, on_success
+from etcdpy.server.interfaces.renewal_batches import MUST_WAIT
+from etcdpy.server.member.history_id import REFUSED
 from etcdpy.server.repair.damage_guard import DamageGuard, Guard
 from etcdpy.server.report.status import StatusReport
 from etcdpy.server.requests.downgrade import handle_downgrade
 from etcdpy.server.requests.lease_lists import Listings, list_keys
 from etcdpy.server.space.defragmentation import defragment
+from etcdpy.server.tasks.usage_scans import UsageScans
 from etcdpy.state.auth import NO_USER, AuthError
 from etcdpy.state.cluster.version import Version, is_too_old
 from etcdpy.state.lease import LeaseError, LeaseNotFound
@@ -28,16 +28,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.server.apply.quota import SizedRequest
-    from etcdpy.server.background.hashing import Hashing
-    from etcdpy.server.base.peers import PeerRequests
-    from etcdpy.server.base.proposals import Done, Proposer, RequestIds
-    from etcdpy.server.core.member import Member
-    from etcdpy.server.core.state import State
+    from etcdpy.server.interfaces.peers import PeerRequests
+    from etcdpy.server.interfaces.proposals import Done, Proposer, RequestIds
+    from etcdpy.server.member.member import Member
+    from etcdpy.server.member.state import State
     from etcdpy.server.requests.logins import Logins
     from etcdpy.server.requests.membership_changes import MemberChange, Reconfiguration
     from etcdpy.server.snapshots import SnapshotSender
     from etcdpy.server.space.delete_size import DeletingRequest
     from etcdpy.server.space.space import Space
+    from etcdpy.server.tasks.hashing import Hashing
     from etcdpy.state.auth import AuthInfo
 
 

@@ -11,7 +11,7 @@ from functools import partial
 from etcdpy.config.logs.logger import error_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import ConfChange, ConfChangeType
-from etcdpy.server.base.errors import (
+from etcdpy.server.interfaces.errors import (
     CallerCanceled,
     CallerDeadline,
     LearnerNotReady,
@@ -22,13 +22,13 @@ from etcdpy.server.base.errors import (
     Stopped,
     Unhealthy,
 )
-from etcdpy.server.base.proposals import Done, Proposer, Result
+from etcdpy.server.interfaces.proposals import Done, Proposer, Result
 from etcdpy.state.cluster.bootstrap import new_member
 from etcdpy.state.cluster.member import ChangeContext, MemberRecord, encode_context
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner, MembershipError, quorum
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
-lazy from etcdpy.server.base.peers import Connections
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.peers import Connections
+lazy from etcdpy.server.member.member import Member
 
 type MemberChange = (
     pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest

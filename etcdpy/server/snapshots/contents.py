@@ -8,7 +8,7 @@ from etcdpy.raft.messages import ConfState, Snapshot
 from etcdpy.state.cluster.membership import BucketWriter, Membership
 from etcdpy.state.cluster.version import Version
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket, Reader
-lazy from etcdpy.server.base.extension import Extension
+lazy from etcdpy.server.interfaces.extension import Extension
 lazy from etcdpy.storage import bolt
 lazy from etcdpy.storage.backend.long_keys import Row
 

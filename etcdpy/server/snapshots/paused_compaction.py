@@ -10,7 +10,7 @@ aborts none.
 
 from collections.abc import Callable
 
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.server.snapshots.stream import OpenSnapshot
 
 # A snapshot that has not been read for this long may be aborted to let a compaction or a new snapshot start.

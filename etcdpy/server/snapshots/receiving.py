@@ -24,7 +24,7 @@ from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
 from etcdpy.storage.backend.environment import READERS_SUFFIX, readers_of
 lazy from etcdpy.raft.messages import Snapshot
-lazy from etcdpy.server.base.extension import Extension
+lazy from etcdpy.server.interfaces.extension import Extension
 lazy from etcdpy.storage.backend.long_keys import Row
 
 

@@ -4,7 +4,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from etcdpy.server.base.errors import Stopped, TooManyRequests
+from etcdpy.server.interfaces.errors import Stopped, TooManyRequests
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.snapshots.contents import describe
 from etcdpy.server.snapshots.paused_compaction import IDLE_S_MAX, PausedCompaction
@@ -13,8 +13,8 @@ from etcdpy.storage.backend import READ_ERRORS, BackendError
 from etcdpy.storage.bolt.errors import KeyTooLong
 lazy from etcdpy.raft.messages import Snapshot
 lazy from etcdpy.server.apply.steps import Steps
-lazy from etcdpy.server.base.platform import Timer, Worker
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.platform import Timer, Worker
+lazy from etcdpy.server.member.member import Member
 
 type Done = Callable[[SnapshotReader | None, Exception | None], None]
 

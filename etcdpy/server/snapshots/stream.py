@@ -9,7 +9,7 @@ The second pass reads the records, and compares each with its checksum before it
 
 from collections.abc import Callable, Iterator
 
-from etcdpy.server.base.extension import Extension
+from etcdpy.server.interfaces.extension import Extension
 from etcdpy.server.snapshots.contents import describe, meta_rows
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage import bolt

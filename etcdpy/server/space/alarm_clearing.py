@@ -3,13 +3,13 @@
 from collections.abc import Mapping
 
 from etcdpy.server.apply.alarms import NOSPACE, name_of
-from etcdpy.server.base.space_report import ROOM_SHARE, SpaceReport, has_room
+from etcdpy.server.interfaces.space_report import ROOM_SHARE, SpaceReport, has_room
 from etcdpy.server.space.actions import Action, Actions
 from etcdpy.server.space.own_alarm import AlarmCause, OwnAlarm
 from etcdpy.server.space.volumes import RESUME_BYTES_MIN, VolumeMonitor
-lazy from etcdpy.server.base.peers import PeerRequests
-lazy from etcdpy.server.base.proposals import Result
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.peers import PeerRequests
+lazy from etcdpy.server.interfaces.proposals import Result
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
 
 COMMAND = "etcdpyctl alarm disarm"

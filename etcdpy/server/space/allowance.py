@@ -8,9 +8,9 @@ from typing import Final
 
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.requests import decode_body
-from etcdpy.server.base.errors import NoSpace
-lazy from etcdpy.server.base.proposals import Done, Result
-lazy from etcdpy.server.core.member import Member
+from etcdpy.server.interfaces.errors import NoSpace
+lazy from etcdpy.server.interfaces.proposals import Done, Result
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.state.auth import AuthInfo
 
 ALLOWED_BYTES: Final = 1 << 20

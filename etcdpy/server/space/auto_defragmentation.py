@@ -10,12 +10,12 @@ from collections.abc import Mapping
 
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
-from etcdpy.server.base.space_report import ROOM_SHARE, SpaceReport, has_room
+from etcdpy.server.interfaces.space_report import ROOM_SHARE, SpaceReport, has_room
 from etcdpy.server.space.actions import Action, Actions
 from etcdpy.server.space.defragmentation import defragment
 from etcdpy.server.space.own_alarm import AlarmCause, OwnAlarm
-lazy from etcdpy.server.base.peers import PeerRequests
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.peers import PeerRequests
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.server.snapshots.sending import SnapshotTransfers
 lazy from etcdpy.server.space.volumes import VolumeMonitor
 lazy from etcdpy.storage.backend import BackendError

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.mvcc.index_scan import OPEN_END, range_bound
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.state.mvcc import Store
 
 type DeletingRequest = pb.DeleteRangeRequest | pb.TxnRequest | pb.LeaseRevokeRequest

@@ -9,7 +9,7 @@ not free them.
 from collections.abc import Callable
 
 from etcdpy.server.space.quota_compaction import HistorySearch
-lazy from etcdpy.server.base.scheduler import Job, Scheduler
+lazy from etcdpy.server.interfaces.scheduler import Job, Scheduler
 lazy from etcdpy.state.mvcc import Store
 
 # Fraction of the volume kept free. It leaves room for the reserve, file system overhead, and a database copy

@@ -18,8 +18,8 @@ from etcdpy.proto.rpc_pb2 import AlarmRequest
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.requests import decode_entry, encode_request
 from etcdpy.storage.backend import READ_ERRORS, Bucket
-lazy from etcdpy.server.base.proposals import Done, Result
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.proposals import Done, Result
+lazy from etcdpy.server.member.member import Member
 
 CAUSE_KEY = b"no_space_cause"
 # The cause is stored above this many low bits of the request ID. If such an ID is read as a timestamp (see

@@ -12,15 +12,15 @@ from operator import itemgetter
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
-from etcdpy.server.base.space_report import has_room
+from etcdpy.server.interfaces.space_report import has_room
 from etcdpy.server.space.actions import Action, Actions
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import READ_ERRORS, BackendError, Bucket
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.reader import AFTER
 from etcdpy.storage.backend.tally import record_bytes
-lazy from etcdpy.server.base.proposals import Result
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.proposals import Result
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.state.mvcc import Store
 
 # Fractions of the quota at which a compaction starts. The leader compacts if the data will reach

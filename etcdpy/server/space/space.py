@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from etcdpy.server.base.space_report import SpaceReport
+from etcdpy.server.interfaces.space_report import SpaceReport
 from etcdpy.server.space.actions import Action, Actions
 from etcdpy.server.space.alarm_clearing import AlarmClearing
 from etcdpy.server.space.allowance import AccountAllowance
@@ -10,10 +10,10 @@ from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
 from etcdpy.server.space.own_alarm import OwnAlarm
 from etcdpy.server.space.quota_compaction import QuotaCompaction
 from etcdpy.server.space.volumes import VolumeMonitor
-lazy from etcdpy.server.base.peers import Peers
-lazy from etcdpy.server.base.platform import Platform
-lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.server.disk.log_writer import RaftStorage
+lazy from etcdpy.server.interfaces.peers import Peers
+lazy from etcdpy.server.interfaces.platform import Platform
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.server.snapshots.sending import SnapshotTransfers
 
 # While space is ample, the volumes are measured only after this time, or this growth of the log.

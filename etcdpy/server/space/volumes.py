@@ -20,7 +20,7 @@ lazy from pathlib import Path
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.quota import estimate_size
-from etcdpy.server.base.errors import NoRoomToDelete
+from etcdpy.server.interfaces.errors import NoRoomToDelete
 from etcdpy.server.space.actions import Action, Actions
 from etcdpy.server.space.delete_size import DeletingRequest, estimate_delete
 from etcdpy.server.space.history_limit import COPY_SHARE, HistoryLimit, database_bytes_max
@@ -30,10 +30,10 @@ from etcdpy.server.space.waiting_flush import WaitingFlush
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage.backend.volume import SPARE_BYTES, Volume
 lazy from etcdpy.server.apply.quota import SizedRequest
-lazy from etcdpy.server.base.peers import Peers
-lazy from etcdpy.server.base.space_report import SpaceReport
-lazy from etcdpy.server.core.member import Member
 lazy from etcdpy.server.disk.log_writer import RaftStorage
+lazy from etcdpy.server.interfaces.peers import Peers
+lazy from etcdpy.server.interfaces.space_report import SpaceReport
+lazy from etcdpy.server.member.member import Member
 
 DATA = "data"
 WAL = "wal"

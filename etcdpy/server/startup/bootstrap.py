@@ -33,15 +33,15 @@ from etcdpy.server.apply.alarms import Alarms
 from etcdpy.server.apply.applier import Applier
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import Quota
-from etcdpy.server.base.damage import Damage
-from etcdpy.server.base.errors import Outvoted
-from etcdpy.server.base.platform import DEFAULT_LIMITS, Databases, Limits, Platform, StatePlatform
-from etcdpy.server.core import member_log
-from etcdpy.server.core.history_id import HISTORY_ID_NAME, HistoryId, is_request
-from etcdpy.server.core.member import Identity
-from etcdpy.server.core.origin import ORIGIN_NAME, RESTORED_KEY
-from etcdpy.server.core.state import State
 from etcdpy.server.disk.log_writer import RaftStorage, snapshot_record
+from etcdpy.server.interfaces.damage import Damage
+from etcdpy.server.interfaces.errors import Outvoted
+from etcdpy.server.interfaces.platform import DEFAULT_LIMITS, Databases, Limits, Platform, StatePlatform
+from etcdpy.server.member import member_log
+from etcdpy.server.member.history_id import HISTORY_ID_NAME, HistoryId, is_request
+from etcdpy.server.member.member import Identity
+from etcdpy.server.member.origin import ORIGIN_NAME, RESTORED_KEY
+from etcdpy.server.member.state import State
 from etcdpy.server.repair.stand_in import fill_stand_in
 from etcdpy.server.snapshots import STORAGE_VERSION
 from etcdpy.server.startup.fence import EXEMPTIONS_NAME, FENCED_NAME, RECORD_NAME, Fence

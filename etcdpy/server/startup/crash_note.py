@@ -12,7 +12,7 @@ from typing import Final
 lazy from pathlib import Path
 
 from etcdpy.foundation.systems.files import posix_files
-from etcdpy.server.base.errors import PermanentlyRemoved, UnreadableEntry
+from etcdpy.server.interfaces.errors import PermanentlyRemoved, UnreadableEntry
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.storage.backend import BackendCorrupt, BackendError
 from etcdpy.storage.wal import WalError

@@ -8,7 +8,7 @@ from etcdpy.foundation.memory import memory_bytes
 from etcdpy.foundation.paths import is_present, size_of
 from etcdpy.foundation.systems.files import PINS_MAPPED_FILES
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
-from etcdpy.server.base.scheduler import ROWS_MAX
+from etcdpy.server.interfaces.scheduler import ROWS_MAX
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.state.mvcc.scrub import CrossCheck

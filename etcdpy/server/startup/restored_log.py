@@ -10,7 +10,7 @@ lazy from pathlib import Path
 
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.paths import is_present, list_directory
-from etcdpy.server.core.origin import ORIGIN_NAME
+from etcdpy.server.member.origin import ORIGIN_NAME
 from etcdpy.server.startup.bootstrap import (
     BOOTSTRAP_TERM,
     DataDirectoryError,

@@ -11,14 +11,14 @@ from etcdpy.api.peer.transport import PeerTransport
 from etcdpy.config.logs.logger import Logger
 from etcdpy.net.http1.listening import close_listeners
 from etcdpy.raft.messages import Message, MessageType
-from etcdpy.server.core.history_id import HistoryId
+from etcdpy.server.member.history_id import HistoryId
 from tests.simulation.disk import SimDisk
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
 
-    from etcdpy.server.core.origin import Lineage
+    from etcdpy.server.member.origin import Lineage
 
 CLUSTER = 0xABCDEF
 DEADLINE_S = 60

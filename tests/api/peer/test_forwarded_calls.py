@@ -13,8 +13,8 @@ from etcdpy.api.peer.forwarded_calls import (
     ForwardedCalls,
 )
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base import renewal_batches as batches
-from etcdpy.server.base.errors import NoLeader, Timeout
+from etcdpy.server.interfaces import renewal_batches as batches
+from etcdpy.server.interfaces.errors import NoLeader, Timeout
 
 TTL_S, TIMEOUT_S = 10, 7.0
 

@@ -11,10 +11,10 @@ from aiohttp.test_utils import RawTestServer
 from etcdpy.api.peer.calls import PeerCalls, try_urls
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.core.origin import Lineage
+from etcdpy.server.member.origin import Lineage
 
 if TYPE_CHECKING:
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
 
 FROZEN, NEXT, OWN = 1, 2, 3
 LEASE, TTL_S = 7, 60

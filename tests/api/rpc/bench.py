@@ -6,7 +6,7 @@ from etcdpy.api.rpc.grpc.backpressure import Backpressure, Client, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS
 from etcdpy.api.rpc.services.kv import KV
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.interfaces.scheduler import Scheduler
 from tests.api.rpc.fakes import FakeMember, RecordingCall
 
 MEMORY_BYTES = 64 << 20

@@ -24,14 +24,14 @@ from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import REQUEST_BYTES_MAX, Quota
 from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.apply.short_writes import apply_short_txn
-from etcdpy.server.base.damage import Damage
-from etcdpy.server.base.errors import NotSupported, ServerError
-from etcdpy.server.base.extension import Extension
-from etcdpy.server.base.proposals import Done, RequestIds, Result
-from etcdpy.server.base.scheduler import Scheduler
-from etcdpy.server.core.account_log import FailureLog
-from etcdpy.server.core.counters import MemberMetrics
-from etcdpy.server.core.state import State
+from etcdpy.server.interfaces.damage import Damage
+from etcdpy.server.interfaces.errors import NotSupported, ServerError
+from etcdpy.server.interfaces.extension import Extension
+from etcdpy.server.interfaces.proposals import Done, RequestIds, Result
+from etcdpy.server.interfaces.scheduler import Scheduler
+from etcdpy.server.member.account_log import FailureLog
+from etcdpy.server.member.counters import MemberMetrics
+from etcdpy.server.member.state import State
 from etcdpy.server.repair.damage_guard import Guard
 from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthStore
 from etcdpy.state.auth.tokens import SimpleTokens

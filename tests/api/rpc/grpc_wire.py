@@ -11,8 +11,8 @@ from etcdpy.api.rpc.port.port import Port, PortLimits
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
 from etcdpy.net.http2 import PREFACE, Engine, Limits
 from etcdpy.net.http2.hpack import Decoder, encode_static
-from etcdpy.server.base.damage import Damage
-from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.interfaces.damage import Damage
+from etcdpy.server.interfaces.scheduler import Scheduler
 from etcdpy.server.repair.damage_guard import Guard
 from tests.api.rpc.clocks import FakeClock
 from tests.net.http2 import wire

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Backpressure
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.background.compaction_holds import CompactionHolds
-from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.interfaces.scheduler import Scheduler
+from etcdpy.server.tasks.compaction_holds import CompactionHolds
 from tests.api.rpc.fakes import RecordingCall
 from tests.api.rpc.http_peer import b64
 from tests.api.rpc.listening import (

@@ -24,7 +24,7 @@ from etcdpy.server.apply.request_checks import (
     is_txn_read_only,
     is_txn_serializable,
 )
-from etcdpy.server.base.errors import (
+from etcdpy.server.interfaces.errors import (
     DuplicateKey,
     EmptyKey,
     InvalidRequest,

@@ -9,7 +9,7 @@ import pytest
 from etcdpy.api.rpc.grpc.errors import Code
 from etcdpy.api.rpc.http import gateway
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.background.compaction_holds import HOLD_S_MAX
+from etcdpy.server.tasks.compaction_holds import HOLD_S_MAX
 from tests.api.rpc.harness import run_async
 from tests.api.rpc.large_lists import (
     KEYS,

@@ -4,7 +4,7 @@ import pytest
 
 from etcdpy.api.rpc.grpc.errors import FAULTS, TABLE, Code, RpcError, to_rpc_error
 from etcdpy.proto.rpc_pb2 import PutRequest
-from etcdpy.server.base import errors
+from etcdpy.server.interfaces import errors
 from etcdpy.state.auth import errors as auth
 from etcdpy.state.cluster.membership import MembershipError
 from etcdpy.state.lease import LeaseError

@@ -14,7 +14,7 @@ from etcdpy.api.rpc.http.gateway_routes import ROUTES
 from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.api.rpc.services.lease import QUEUED_RENEWALS_MAX
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.server.base.errors import NotSupported
+from etcdpy.server.interfaces.errors import NotSupported
 from etcdpy.state.auth.errors import InvalidAuthToken
 from tests.api.rpc.fakes import FakeMember, FakeSnapshot
 from tests.api.rpc.http_peer import HttpPeer, b64

@@ -9,7 +9,7 @@ from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.api.rpc.services.lease import PENDING_BYTES_MAX, QUEUED_RENEWALS_MAX
 from etcdpy.net.http2 import Limits
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.state.lease import LeaseNotFound
 from tests.api.rpc.fakes import FakeMember
 from tests.api.rpc.grpc_wire import MemoryClient, StreamResponse, pack_message

@@ -7,7 +7,7 @@ import pytest
 
 from etcdpy.api.rpc.services.kv import KV
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import LeaderChanged
+from etcdpy.server.interfaces.errors import LeaderChanged
 from tests.api.rpc.fakes import FakeConfig, FakeMember, RecordingCall, read_range
 from tests.api.rpc.harness import CallFailed, run_async, serving_member
 

@@ -15,7 +15,7 @@ from etcdpy.proto.wire.kv_requests import MessageTxn, convert_compare
 from etcdpy.server.apply.compares import RangeCompares
 from etcdpy.server.apply.request_checks import check_txn
 from etcdpy.server.apply.txn import read_txn
-from etcdpy.server.base.errors import KeyNotFound, ServerError
+from etcdpy.server.interfaces.errors import KeyNotFound, ServerError
 from etcdpy.state.lease import Lessor
 from etcdpy.state.mvcc import Compacted, FutureRevision, Store
 from etcdpy.storage.backend import Backend

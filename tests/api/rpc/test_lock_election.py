@@ -10,8 +10,8 @@ from etcdpy.api.rpc.services.watch import PENDING_BYTES_MAX
 from etcdpy.proto import election_pb2 as el
 from etcdpy.proto import lock_pb2 as lk
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import NoSpace
-from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.interfaces.errors import NoSpace
+from etcdpy.server.interfaces.scheduler import Scheduler
 from tests.api.rpc.fakes import FakeMember, RecordingCall
 from tests.api.rpc.harness import CallFailed, Client, run_async, serving_member
 from tests.support.waiting import wait_until

@@ -17,7 +17,7 @@ from etcdpy.proto.health_pb2 import (
     HealthListRequest,
     HealthListResponse,
 )
-from etcdpy.server.base.errors import LearnerNotReady, NotLeader, NotSupported
+from etcdpy.server.interfaces.errors import LearnerNotReady, NotLeader, NotSupported
 from etcdpy.state.cluster.membership import MemberNotFound
 from etcdpy.state.lease import NotPrimary
 from tests.api.rpc.fakes import FakeMember, FakeSnapshot, RecordingCall

@@ -13,8 +13,8 @@ from etcdpy.api.rpc.services.lease import Lease
 from etcdpy.api.rpc.services.long_read import LongRead
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.damage import PhaseTrigger
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.damage import PhaseTrigger
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.server.repair.damage_guard import DamageGuard, Guard
 from etcdpy.state.mvcc.errors import Finding
 from tests.api.rpc.bench import KEYS, MEMORY_BYTES, Bench

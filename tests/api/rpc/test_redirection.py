@@ -13,8 +13,8 @@ from etcdpy.net.http2 import ErrorCode
 from etcdpy.net.http2.frames import GOAWAY
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.unprocessed import UNPROCESSED_TRAILER
-from etcdpy.server.base.errors import Damaged, DataLoss, Timeout
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.errors import Damaged, DataLoss, Timeout
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.server.repair.damage_guard import Guard
 from tests.api.rpc.grpc_wire import MemoryClient, router_of
 from tests.api.rpc.harness import run_async

@@ -5,7 +5,7 @@ import pytest
 from etcdpy.api.rpc.grpc.errors import Code
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
-from etcdpy.server.base.errors import DataLoss, FlushStalled
+from etcdpy.server.interfaces.errors import DataLoss, FlushStalled
 from etcdpy.server.repair.damage_guard import Guard
 from tests.api.rpc.bench import KEYS, Bench
 

@@ -12,7 +12,7 @@ from etcdpy.api.rpc.grpc.router import (
 )
 from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.proto.rpc_pb2 import PutRequest, RangeRequest, StatusRequest
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.proposals import Result
 from tests.api.rpc.fakes import FakeMember, FakeSnapshot, RecordingCall
 
 pytestmark = pytest.mark.land

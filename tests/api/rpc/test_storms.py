@@ -15,7 +15,7 @@ from etcdpy.config.settings import Config
 from etcdpy.lifecycle import steps
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.interfaces.scheduler import Scheduler
 from etcdpy.state.auth import passwords
 from tests.api.rpc.listening import GrpcPeer, Peer, client_port, on_both_loops, port_member, run_on
 from tests.net.http2 import wire

@@ -17,7 +17,7 @@ from etcdpy.proto.rpc_pb2 import (
 )
 from etcdpy.proto.wire.kv_requests import MessageTxn
 from etcdpy.server.apply.txn import read_txn
-from etcdpy.server.base.errors import KeyNotFound
+from etcdpy.server.interfaces.errors import KeyNotFound
 from etcdpy.state.lease import LeaseNotFound, Lessor
 from etcdpy.state.mvcc import Compacted, FutureRevision, Store
 from etcdpy.storage.backend import Backend

@@ -16,7 +16,7 @@ from etcdpy.api.rpc.services.watch_rights import RESTING_STREAMS_MIN, STEP_WATCH
 from etcdpy.proto import election_pb2, lock_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
-from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.interfaces.scheduler import Scheduler
 from etcdpy.state.auth import AuthStore, passwords
 from etcdpy.state.auth.errors import InvalidAuthToken
 from etcdpy.state.auth.jwt_tokens import JwtTokens, Keys

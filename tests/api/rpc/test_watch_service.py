@@ -5,7 +5,7 @@ import pytest
 from etcdpy.api.rpc.services.watch import GRPC_OVERHEAD_BYTES, PENDING_BYTES_MAX, fragments
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
-from etcdpy.server.base.errors import Damaged, DataLoss
+from etcdpy.server.interfaces.errors import Damaged, DataLoss
 from etcdpy.state.mvcc import records
 from etcdpy.state.mvcc.watch.events import encode_event, join_fields
 from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX

@@ -8,8 +8,8 @@ import pytest
 from etcdpy.api.rpc.services import watch_starts
 from etcdpy.api.rpc.services.watch import Watch
 from etcdpy.api.rpc.services.watch_starts import AHEAD_MAX
-from etcdpy.server.base.errors import Stopped
-from etcdpy.server.core.origin import UNBUMPED_KEY
+from etcdpy.server.interfaces.errors import Stopped
+from etcdpy.server.member.origin import UNBUMPED_KEY
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 from etcdpy.storage.backend import Bucket
 from tests.api.rpc.fakes import FakeMember, Stream

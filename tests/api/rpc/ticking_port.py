@@ -9,7 +9,7 @@ from etcdpy.api.rpc.port.overload_report import OverloadReport
 from etcdpy.api.rpc.port.port import Port, PortLimits
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
 from etcdpy.config.settings import Config
-from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.interfaces.scheduler import Scheduler
 from tests.api.rpc.clocks import FakeClock
 from tests.api.rpc.grpc_wire import NO_HTTP, MemoryClient, NoMember, pack_message
 from tests.api.rpc.listening import LogRecorder

@@ -14,9 +14,9 @@ from etcdpy.api.v2.store import V2Error
 from etcdpy.config.logs.logger import Logger
 from etcdpy.lifecycle import steps
 from etcdpy.proto.etcdserver_pb2 import Request
-from etcdpy.server.base.errors import NotSupported
-from etcdpy.server.base.extension import Extension
-from etcdpy.server.core import member
+from etcdpy.server.interfaces.errors import NotSupported
+from etcdpy.server.interfaces.extension import Extension
+from etcdpy.server.member import member
 from etcdpy.state.cluster.v2_format import load_store
 from tests.api.v2.running_member import with_member
 from tests.support.inprocess import configurations, run
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     import aiohttp
 
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
 
 
 @pytest.mark.patches

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy import embed
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
 
 
 async def propose(server: embed.Server, kind: str, request: Message) -> None:

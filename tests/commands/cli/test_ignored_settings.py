@@ -15,7 +15,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import load
 from etcdpy.config.value_types import ConfigError
-from etcdpy.server.core.origin import ORIGIN_NAME
+from etcdpy.server.member.origin import ORIGIN_NAME
 from tests.support.inprocess import run
 
 pytestmark = pytest.mark.land

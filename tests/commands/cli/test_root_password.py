@@ -18,9 +18,9 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.operations import root_user
 from etcdpy.operations.root_user import STAYS_DISABLED, WILL_ENABLE
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import LeaderChanged
-from etcdpy.server.base.proposals import Result
-from etcdpy.server.core.member import Member
+from etcdpy.server.interfaces.errors import LeaderChanged
+from etcdpy.server.interfaces.proposals import Result
+from etcdpy.server.member.member import Member
 from etcdpy.server.startup.bootstrap import has_data
 from etcdpy.state.auth import passwords
 from etcdpy.state.cluster import Url

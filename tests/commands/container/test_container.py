@@ -18,7 +18,7 @@ from tests.support.inprocess import configurations, run
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
 
 pytestmark = pytest.mark.land
 

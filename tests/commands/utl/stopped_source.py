@@ -12,8 +12,8 @@ from etcdpy.operations.recover import recovery
 from etcdpy.proto import raft_pb2
 from etcdpy.raft import codec
 from etcdpy.raft.messages import HardState
-from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.disk.log_writer import snapshot_record
+from etcdpy.server.member.stored_id import encode_id
 from etcdpy.storage import wal
 from tests.commands.utl import salvaging
 from tests.commands.utl.salvaging import copy, put, segment

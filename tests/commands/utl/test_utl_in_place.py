@@ -36,7 +36,7 @@ from etcdpy.proto.raft_pb2 import ConfChange, ConfChangeRemoveNode
 from etcdpy.proto.rpc_pb2 import PutRequest
 from etcdpy.raft.messages import EntryType
 from etcdpy.server.apply.requests import encode_request
-from etcdpy.server.core.stored_id import encode_id
+from etcdpy.server.member.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable, lock_data_directory
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Backend, Bucket

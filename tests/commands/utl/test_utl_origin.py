@@ -8,7 +8,7 @@ from etcdpy.operations.offline.new_cluster import write_member
 from etcdpy.proto.auth_pb2 import Permission, Role, User, UserAddOptions
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.lease_pb2 import Lease
-from etcdpy.server.core.origin import ORIGIN_NAME
+from etcdpy.server.member.origin import ORIGIN_NAME
 from etcdpy.state.cluster.bootstrap import new_cluster
 from etcdpy.state.cluster.urls import parse_initial_cluster
 from etcdpy.state.mvcc.records import TOMBSTONE_MARK, encode_revision

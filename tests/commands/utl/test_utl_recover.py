@@ -15,7 +15,7 @@ from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.core.stored_id import encode_id
+from etcdpy.server.member.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import DataDirectoryError, lock_data_directory
 from tests.commands.utl import salvaging
 from tests.commands.utl.conftest import Utl

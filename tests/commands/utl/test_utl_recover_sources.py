@@ -25,7 +25,7 @@ from etcdpy.proto.rpc_pb2 import PutRequest
 from etcdpy.raft import codec
 from etcdpy.raft.messages import Entry, EntryType, HardState
 from etcdpy.server.apply.requests import encode_request
-from etcdpy.server.core.stored_id import encode_id
+from etcdpy.server.member.stored_id import encode_id
 from etcdpy.server.report.backup_settings import ORIGIN_KEY, Origin
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.storage import wal

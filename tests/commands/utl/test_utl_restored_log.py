@@ -9,7 +9,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.server.core.origin import ORIGIN_NAME
+from etcdpy.server.member.origin import ORIGIN_NAME
 from etcdpy.server.startup.bootstrap import DataDirectoryError
 from etcdpy.server.startup.fence import FENCED_NAME
 from tests.embed.used_directory import run_member

@@ -9,7 +9,7 @@ from etcdpy.operations.offline.unflushed import UNCHECKED, UNFLUSHED
 from etcdpy.proto import raft_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import HardState
-from etcdpy.server.core.member import Identity
+from etcdpy.server.member.member import Identity
 from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.v2_format import ClusterState
 from tests.support.client import Client

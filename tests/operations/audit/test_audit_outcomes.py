@@ -12,7 +12,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.operations.audit.keys import SUMMED_PARTS_MAX, KeyLines
 from etcdpy.operations.audit.recorder import WRITES as WRITE_LEVEL
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import Timeout
+from etcdpy.server.interfaces.errors import Timeout
 from tests.operations.audit.auditing import brief, get, never, put, read_lines
 from tests.support.client import OPTIONS, UNARY
 from tests.support.connections import open_calls

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from etcdpy.operations.console.activity import Activity
-from etcdpy.server.core.counters import RequestTimes
+from etcdpy.server.member.counters import RequestTimes
 
 pytestmark = pytest.mark.land
 

@@ -5,7 +5,7 @@ import pytest
 from etcdpy.operations.console.member_tokens import MemberTokens
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.state.auth import passwords
 from etcdpy.state.auth.errors import AuthFailed, InvalidAuthToken
 from tests.api.rpc.fakes import FakeMember

@@ -19,12 +19,12 @@ from etcdpy.lifecycle.program import start_error_text
 from etcdpy.operations.backup.archiver.report import Reporter
 from etcdpy.operations.doctor.causes import FailureCause
 from etcdpy.operations.doctor.observations import Backup, Hash, Integrity
-from etcdpy.server.background.compaction import STUCK_TEXT
-from etcdpy.server.core.history_id import REMEDY
+from etcdpy.server.member.history_id import REMEDY
 from etcdpy.server.repair import obstacles
 from etcdpy.server.repair.damage_guard import HALTED
 from etcdpy.server.repair.repair import Repair
 from etcdpy.server.startup.advice import way_out
+from etcdpy.server.tasks.compaction import STUCK_TEXT
 from tests.operations.doctor.reports import MB, NOW, member, report, silent
 from tests.operations.doctor.stage import PATIENT
 from tests.support.console import PASSWORD, enable_auth

@@ -9,7 +9,7 @@ import pytest
 from etcdpy.operations.fencing import files, guard
 from etcdpy.operations.fencing.records import History, MemberReport, Record
 from etcdpy.raft.messages import Message, MessageType
-from etcdpy.server.base.errors import Stopped
+from etcdpy.server.interfaces.errors import Stopped
 from etcdpy.server.startup.fence import FENCED_NAME, Fence
 from etcdpy.storage import wal
 from tests.api.rpc.harness import run_async

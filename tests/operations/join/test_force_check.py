@@ -11,7 +11,7 @@ from aiohttp.test_utils import RawTestServer
 
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.operations.join import force_check
-from etcdpy.server.core.member import Identity
+from etcdpy.server.member.member import Identity
 from etcdpy.server.startup.bootstrap import StoredCluster
 from etcdpy.server.startup.force_flag import ONCE_NAME, WARNING_INTERVAL_S, ForceFlag, is_repeated
 from etcdpy.state.cluster.founding import FoundingReport, Stage

@@ -4,7 +4,7 @@ from unittest.mock import patch
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission, UserAddOptions
-from etcdpy.server.base.comparison_messages import Answer
+from etcdpy.server.interfaces.comparison_messages import Answer
 from etcdpy.storage.backend import Bucket
 from tests.server.repair.damaged_cluster import (
     Cluster,

@@ -4,7 +4,7 @@ import pytest
 
 from etcdpy.server.agreement import votes
 from etcdpy.server.agreement.disagreement import Difference
-from etcdpy.server.base.comparison_messages import DataReport, Found
+from etcdpy.server.interfaces.comparison_messages import DataReport, Found
 
 OPEN, LATER = Difference(10, 5), Difference(15, 7)
 CONFIRMED = Difference(10, 5, is_confirmed=True)

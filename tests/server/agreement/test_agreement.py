@@ -10,7 +10,7 @@ from etcdpy.raft.messages import ConfChange, ConfChangeType
 from etcdpy.server.agreement import comparison
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.agreement.sum_scans import SumScans
-from etcdpy.server.base.errors import Outvoted, Undecided
+from etcdpy.server.interfaces.errors import Outvoted, Undecided
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER, UNDECIDED, UNEXPLAINED
 from etcdpy.server.startup.bootstrap import layout

@@ -3,7 +3,7 @@
 import pytest
 
 from etcdpy.server.agreement.copies import Recipient
-from etcdpy.server.base.comparison_messages import DataReport, Found
+from etcdpy.server.interfaces.comparison_messages import DataReport, Found
 from tests.server.agreement.comparing_cluster import ComparingCluster, damage
 from tests.server.repair.damaged_cluster import damage_record, halt
 

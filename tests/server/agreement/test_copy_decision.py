@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from etcdpy.server.agreement.copy_decision import Copy, find_copy_obstacle
-from etcdpy.server.base.comparison_messages import Found
+from etcdpy.server.interfaces.comparison_messages import Found
 from tests.server.agreement.evidence import CONFIRMED, LATER, OPEN, THIRD_AGREES, known, says, table
 
 SNAPSHOT = Copy(

@@ -12,8 +12,8 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.server.agreement import comparison
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
-from etcdpy.server.base.comparison_messages import Question
-from etcdpy.server.base.errors import Outvoted, Undecided
+from etcdpy.server.interfaces.comparison_messages import Question
+from etcdpy.server.interfaces.errors import Outvoted, Undecided
 from etcdpy.server.repair.scrubber import Scrubber
 from etcdpy.server.report import metrics
 from etcdpy.server.startup.bootstrap import layout

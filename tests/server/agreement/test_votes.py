@@ -2,7 +2,7 @@
 
 from etcdpy.server.agreement import votes
 from etcdpy.server.agreement.disagreement import Difference
-from etcdpy.server.base.comparison_messages import Found
+from etcdpy.server.interfaces.comparison_messages import Found
 from etcdpy.state.mvcc.errors import Finding
 from tests.server.agreement.evidence import (
     CONFIRMED,

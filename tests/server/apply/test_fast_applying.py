@@ -13,8 +13,8 @@ from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE, Alarms
 from etcdpy.server.apply.requests import convert_request, decode_body
-from etcdpy.server.base.platform import DEFAULT_LIMITS
-from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.interfaces.platform import DEFAULT_LIMITS
+from etcdpy.server.interfaces.scheduler import Scheduler
 from etcdpy.server.startup.bootstrap import build_state
 from etcdpy.state.auth import AuthInfo
 from etcdpy.state.auth.tokens import NoTokens

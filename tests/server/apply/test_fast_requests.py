@@ -19,7 +19,7 @@ from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.request_checks import check_put, check_txn, is_txn_read_only
 from etcdpy.server.apply.requests import convert_request
 from etcdpy.server.apply.short_writes import apply_short_txn
-from etcdpy.server.base.errors import KeyNotFound, ServerError
+from etcdpy.server.interfaces.errors import KeyNotFound, ServerError
 from etcdpy.state.auth import NO_USER
 from etcdpy.state.lease import LeaseNotFound, Lessor
 from etcdpy.state.mvcc import Store

@@ -8,13 +8,13 @@ from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest, Internal
 from etcdpy.raft.messages import Entry, EntryType, Message, MessageType
 from etcdpy.server.apply.repeated_logins import repeat_forwarded_login, repeat_login
 from etcdpy.server.apply.requests import decode_entry, encode_request
-from etcdpy.server.base.errors import CallerDeadline
+from etcdpy.server.interfaces.errors import CallerDeadline
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
 
 pytestmark = pytest.mark.land
 

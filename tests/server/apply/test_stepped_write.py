@@ -8,7 +8,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import MessageTxn
 from etcdpy.server.apply.stepped_write import STAGED_ROWS_MAX
 from etcdpy.server.apply.txn import RESPONSE_BYTES_MAX, read_txn
-from etcdpy.server.base.errors import UnreadableResponse
+from etcdpy.server.interfaces.errors import UnreadableResponse
 from etcdpy.state.lease import LeaseNotFound
 from etcdpy.storage.backend import READ_ERRORS, Bucket
 from tests.api.rpc.txn_operations import delete, get, nested, put

@@ -17,7 +17,7 @@ from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import KEY_OVERHEAD_BYTES, estimate_size
 from etcdpy.server.apply.request_checks import KeyIntervals, check_txn
 from etcdpy.server.apply.steps import run_to_end
-from etcdpy.server.base.errors import DuplicateKey, KeyNotFound
+from etcdpy.server.interfaces.errors import DuplicateKey, KeyNotFound
 from etcdpy.state.auth import NO_USER
 from etcdpy.state.lease import LeaseNotFound
 from etcdpy.state.mvcc import Compacted, FutureRevision

@@ -7,8 +7,8 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import MessageType
-from etcdpy.server.base.errors import CallerCanceled
-from etcdpy.server.core import inbox
+from etcdpy.server.interfaces.errors import CallerCanceled
+from etcdpy.server.member import inbox
 from tests.server.three_members import ThreeMembers, disk
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member

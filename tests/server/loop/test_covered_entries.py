@@ -6,7 +6,7 @@ import pytest
 
 from etcdpy.raft import codec
 from etcdpy.raft.messages import ConfChange, ConfChangeType, Entry, EntryType
-from etcdpy.server.base.damage import Damage
+from etcdpy.server.interfaces.damage import Damage
 from etcdpy.server.loop.committed_entries import CommittedEntries
 from etcdpy.state.cluster.membership import MemberExists
 from etcdpy.state.mvcc.errors import Finding

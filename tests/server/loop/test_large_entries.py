@@ -6,12 +6,12 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import txn as txn_module
-from etcdpy.server.base import renewal_batches
-from etcdpy.server.base.errors import CallerDeadline, Stopped, Timeout, TooManyRequests
-from etcdpy.server.core import inbox
-from etcdpy.server.core import member as member_module
-from etcdpy.server.core.inbox import PROPOSAL_OVERHEAD_BYTES
+from etcdpy.server.interfaces import renewal_batches
+from etcdpy.server.interfaces.errors import CallerDeadline, Stopped, Timeout, TooManyRequests
 from etcdpy.server.loop import raft_loop
+from etcdpy.server.member import inbox
+from etcdpy.server.member import member as member_module
+from etcdpy.server.member.inbox import PROPOSAL_OVERHEAD_BYTES
 from tests.server.three_members import LEASE, ThreeMembers
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk

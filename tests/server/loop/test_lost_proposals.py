@@ -4,8 +4,8 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import MessageType
-from etcdpy.server.base.errors import TimeoutDueToLeaderFail
-from etcdpy.server.core import linearizable_reads
+from etcdpy.server.interfaces.errors import TimeoutDueToLeaderFail
+from etcdpy.server.member import linearizable_reads
 from tests.server.three_members import ThreeMembers
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member

@@ -4,7 +4,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.errors import ProposalDropped
-from etcdpy.server.base.errors import CallerDeadline, Timeout
+from etcdpy.server.interfaces.errors import CallerDeadline, Timeout
 from tests.server.three_members import LEASE, ThreeMembers
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member

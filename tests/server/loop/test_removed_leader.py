@@ -5,11 +5,11 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import LearnerNotReady
+from etcdpy.server.interfaces.errors import LearnerNotReady
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
     from tests.simulation.machine import Process
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member

@@ -7,9 +7,9 @@ import pytest
 
 from etcdpy.api.peer import calls
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.damage import Phase
-from etcdpy.server.base.errors import FlushStalled
-from etcdpy.server.base.proposals import ignore_result
+from etcdpy.server.interfaces.damage import Phase
+from etcdpy.server.interfaces.errors import FlushStalled
+from etcdpy.server.interfaces.proposals import ignore_result
 from etcdpy.server.loop import raft_loop
 from etcdpy.server.report.status import STALLED
 from etcdpy.state.mvcc.errors import Finding

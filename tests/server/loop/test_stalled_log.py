@@ -4,7 +4,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import MessageType
-from etcdpy.server.base.errors import Timeout
+from etcdpy.server.interfaces.errors import Timeout
 from tests.server.three_members import LEASE, ThreeMembers, disk
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]

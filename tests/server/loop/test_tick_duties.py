@@ -5,10 +5,10 @@ from unittest.mock import Mock, patch
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import Timeout, TimeoutDueToConnectionLost, TimeoutDueToLeaderFail
-from etcdpy.server.core import member_log
+from etcdpy.server.interfaces.errors import Timeout, TimeoutDueToConnectionLost, TimeoutDueToLeaderFail
 from etcdpy.server.loop.lost_proposals import LostProposals
 from etcdpy.server.loop.raft_loop import BLOCKED_S
+from etcdpy.server.member import member_log
 from tests.server.three_members import TICK_S, ThreeMembers, disk, stalled_flush
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]

@@ -15,11 +15,11 @@ from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.proto import health_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.agreement.comparison import Comparison
-from etcdpy.server.background.lease_expiry import LeaseExpiry
-from etcdpy.server.base.damage import Phase, PhaseTrigger
-from etcdpy.server.base.errors import UnreadableResponse
+from etcdpy.server.interfaces.damage import Phase, PhaseTrigger
+from etcdpy.server.interfaces.errors import UnreadableResponse
 from etcdpy.server.loop import raft_loop
 from etcdpy.server.repair.damage_guard import DamageGuard
+from etcdpy.server.tasks.lease_expiry import LeaseExpiry
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Bucket

@@ -7,8 +7,8 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import MessageTxn
-from etcdpy.server.base.damage import Damage, PhaseTrigger
-from etcdpy.server.base.errors import Damaged, DataLoss, Outvoted
+from etcdpy.server.interfaces.damage import Damage, PhaseTrigger
+from etcdpy.server.interfaces.errors import Damaged, DataLoss, Outvoted
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.state.mvcc.errors import Finding
 

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from etcdpy.server.base.damage import Health
+from etcdpy.server.interfaces.damage import Health
 from etcdpy.server.repair.hand_over import HandOver, Leadership, Stall, Stay, decide_hand_over
 from etcdpy.server.repair.stalls import EXTRA_S_MAX, MEMORY_S, RecentStalls, extra_flush_s
 from tests.server.agreement.evidence import table

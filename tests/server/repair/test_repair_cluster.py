@@ -8,11 +8,11 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import ConfChange, ConfChangeType, MessageType
-from etcdpy.server.background.cluster_version import VersionMonitor
-from etcdpy.server.base.errors import Damaged
+from etcdpy.server.interfaces.errors import Damaged
 from etcdpy.server.repair.file_decisions import FREE_BYTES_MIN
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
+from etcdpy.server.tasks.cluster_version import VersionMonitor
 from etcdpy.state.auth.errors import InvalidAuthToken
 from tests.server.repair.damaged_cluster import (
     KEYS,
@@ -30,7 +30,7 @@ from tests.simulation.machine import SimDatabases
 from tests.simulation.operators import HASHED_PASSWORD, PASSWORD
 
 if TYPE_CHECKING:
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
     from tests.simulation.machine import Process
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk

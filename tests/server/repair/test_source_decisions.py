@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from etcdpy.server.base.damage import Health
+from etcdpy.server.interfaces.damage import Health
 from etcdpy.server.repair import obstacles, source_decisions
 from etcdpy.server.repair.source_decisions import CATCH_UP_S, DamagedMember, Fallback, Pull
 from tests.server.agreement.evidence import OPEN, known, table

@@ -6,7 +6,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.membership_pb2 import DowngradeInfoSetRequest
-from etcdpy.server.base.errors import DowngradeInProcess, InvalidDowngradeTargetVersion
+from etcdpy.server.interfaces.errors import DowngradeInProcess, InvalidDowngradeTargetVersion
 from etcdpy.server.requests.downgrade import handle_downgrade
 from etcdpy.state.cluster.version import Version
 

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import LeaderChanged, Stopped, Timeout, TimeoutLeaderTransfer
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.errors import LeaderChanged, Stopped, Timeout, TimeoutLeaderTransfer
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.server.requests.member_api import MemberApi
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers, disk
 

@@ -7,7 +7,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import MessageType
-from etcdpy.server.base.errors import (
+from etcdpy.server.interfaces.errors import (
     BadLeaderTransferee,
     LearnerNotReady,
     MemberBadUrls,

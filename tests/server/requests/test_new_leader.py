@@ -9,7 +9,7 @@ from etcdpy.proto.lease_pb2 import LeaseInternalRequest
 from tests.server.three_members import LEASE, ThreeMembers
 
 if TYPE_CHECKING:
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
     from tests.simulation.machine import Process
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member

@@ -3,7 +3,7 @@
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base import renewal_batches as batches
+from etcdpy.server.interfaces import renewal_batches as batches
 from tests.server.three_members import LEASE, ThreeMembers
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from etcdpy.server.base.extension import Extension
+from etcdpy.server.interfaces.extension import Extension
 from etcdpy.server.snapshots.contents import CONF_STATE, STORAGE_VERSION, describe, meta_rows
 from etcdpy.state.cluster.member import MemberRecord
 from etcdpy.state.cluster.membership import Membership

@@ -11,7 +11,7 @@ import pytest
 from etcdpy.api.peer.snapshot_uploads import SnapshotUploads
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import ConfState, Snapshot
-from etcdpy.server.base.extension import Extension
+from etcdpy.server.interfaces.extension import Extension
 from etcdpy.server.snapshots import BadSnapshot, ReceivedDatabases, incoming
 from etcdpy.state.cluster.member import MemberRecord
 from etcdpy.state.cluster.membership import Membership

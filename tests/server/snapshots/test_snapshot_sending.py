@@ -10,7 +10,7 @@ from etcdpy.api.rpc.grpc.errors import Code
 from etcdpy.api.rpc.services.maintenance import Maintenance
 from etcdpy.client import EtcdError, prefix
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import Stopped, TooManyRequests
+from etcdpy.server.interfaces.errors import Stopped, TooManyRequests
 from etcdpy.server.repair.damage_guard import Guard
 from etcdpy.server.snapshots import paused_compaction, sending, stream
 from etcdpy.server.snapshots.stream import SnapshotAborted

@@ -6,7 +6,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import NOSPACE
-from etcdpy.server.base.errors import NoSpace
+from etcdpy.server.interfaces.errors import NoSpace
 from etcdpy.server.space.allowance import ALLOWED_BYTES
 from etcdpy.state.auth import NO_USER, AuthInfo
 from etcdpy.state.auth.errors import PermissionDenied

@@ -6,11 +6,11 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import NOSPACE
-from etcdpy.server.base.errors import NoSpace
+from etcdpy.server.interfaces.errors import NoSpace
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
-    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.interfaces.proposals import Result
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 

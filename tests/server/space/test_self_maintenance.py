@@ -4,8 +4,8 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import DecodedPut
-from etcdpy.server.base.errors import NoSpace
-from etcdpy.server.base.space_report import SpaceReport
+from etcdpy.server.interfaces.errors import NoSpace
+from etcdpy.server.interfaces.space_report import SpaceReport
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import AlarmCause
 from etcdpy.state.mvcc.errors import Finding

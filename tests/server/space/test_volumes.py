@@ -6,7 +6,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Message, MessageType, Snapshot
-from etcdpy.server.base.errors import NoRoomToDelete, NoSpace
+from etcdpy.server.interfaces.errors import NoRoomToDelete, NoSpace
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.history_limit import HistoryLimit
 from etcdpy.server.space.own_alarm import AlarmCause

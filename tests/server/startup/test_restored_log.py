@@ -4,7 +4,7 @@ import pytest
 
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.server.core.origin import ORIGIN_NAME
+from etcdpy.server.member.origin import ORIGIN_NAME
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.fence import FENCED_NAME

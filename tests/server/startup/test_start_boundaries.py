@@ -18,9 +18,9 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_pb2 import ConfState, HardState
 from etcdpy.raft.codec import encode_conf_change, encode_entry
 from etcdpy.raft.messages import ConfChange, ConfChangeType, Entry, EntryType
-from etcdpy.server.base.platform import Limits
-from etcdpy.server.core.origin import RESTORED_KEY
 from etcdpy.server.disk.log_writer import snapshot_record
+from etcdpy.server.interfaces.platform import Limits
+from etcdpy.server.member.origin import RESTORED_KEY
 from etcdpy.server.snapshots import STORAGE_VERSION
 from etcdpy.server.startup.bootstrap import (
     IDENTITY_IDS,

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, cast
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.server.requests.logins import Logins
 from etcdpy.state.auth import AuthInfo, AuthStore
 from etcdpy.state.auth.errors import AuthFailed, InvalidAuthToken

@@ -30,7 +30,7 @@ from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
 from etcdpy.api.rpc.grpc.size_classes import ReadSteps, SpareSlots, class_of
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.net.http2 import QueueMemory
-from etcdpy.server.base.scheduler import CALLS, LONG_CALLS, Lane, Scheduler, Work
+from etcdpy.server.interfaces.scheduler import CALLS, LONG_CALLS, Lane, Scheduler, Work
 from etcdpy.server.repair.damage_guard import Guard
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from enum import IntEnum
 from google.protobuf.message import DecodeError
 
 from etcdpy.server.apply.request_checks import TXN_LEVELS_MAX
-from etcdpy.server.base import errors
+from etcdpy.server.interfaces import errors
 from etcdpy.state import cluster, lease, mvcc
 from etcdpy.state.auth import errors as auth
 from etcdpy.state.cluster import membership

@@ -12,18 +12,18 @@ lazy from etcdpy.config.settings import Config
 lazy from etcdpy.proto import rpc_pb2
 lazy from etcdpy.proto.usage_pb2 import UsageRequest
 lazy from etcdpy.server.apply.quota import SizedRequest
-lazy from etcdpy.server.background.usage_scans import UsageCaller
-lazy from etcdpy.server.base.damage import Damage
-lazy from etcdpy.server.base.proposals import Done, Proposer, RequestIds
-lazy from etcdpy.server.base.scheduler import Scheduler
-lazy from etcdpy.server.core.account_log import FailureLog
-lazy from etcdpy.server.core.counters import MemberMetrics
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.interfaces.damage import Damage
+lazy from etcdpy.server.interfaces.proposals import Done, Proposer, RequestIds
+lazy from etcdpy.server.interfaces.scheduler import Scheduler
+lazy from etcdpy.server.member.account_log import FailureLog
+lazy from etcdpy.server.member.counters import MemberMetrics
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.server.repair.damage_guard import Guard
 lazy from etcdpy.server.requests.logins import Caller, Hashed
 lazy from etcdpy.server.requests.membership_changes import MemberChange
 lazy from etcdpy.server.snapshots import SnapshotReader
 lazy from etcdpy.server.space.delete_size import DeletingRequest
+lazy from etcdpy.server.tasks.usage_scans import UsageCaller
 lazy from etcdpy.state.auth import AuthInfo
 lazy from etcdpy.state.mvcc import HashKV
 

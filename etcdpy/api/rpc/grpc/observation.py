@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.errors import RpcError
     from etcdpy.proto.rpc_pb2 import WatchCreateRequest
-    from etcdpy.server.base.proposals import Done
+    from etcdpy.server.interfaces.proposals import Done
 
 
 class Observation:

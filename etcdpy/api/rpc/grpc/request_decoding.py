@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.proto.rpc_pb2 import TxnRequest
 from etcdpy.proto.wire.rewriter import Rewriter
-from etcdpy.server.base.errors import TxnTooDeep
+from etcdpy.server.interfaces.errors import TxnTooDeep
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

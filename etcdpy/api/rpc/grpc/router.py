@@ -21,7 +21,7 @@ from etcdpy.api.rpc.grpc.observation import Observation
 from etcdpy.api.rpc.grpc.permissions import token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.proto.rpc_pb2 import RangeRequest
-from etcdpy.server.base.errors import (
+from etcdpy.server.interfaces.errors import (
     Damaged,
     InvalidClientApiVersion,
     NoLeader,

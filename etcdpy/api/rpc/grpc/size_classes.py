@@ -7,13 +7,13 @@ seconds. So each class also has a few `SpareSlots` that other classes cannot use
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.server.base.scheduler import LONG_CALLS, Lane, Work
+from etcdpy.server.interfaces.scheduler import LONG_CALLS, Lane, Work
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.server.base.scheduler import Scheduler
+    from etcdpy.server.interfaces.scheduler import Scheduler
 
 # The first class has reads of up to 64 KiB, and the last one those above 64 MiB.
 FIRST_CLASS_BITS: Final = 16

@@ -39,7 +39,7 @@ from etcdpy.net.http1.http1_request import Http1Request
 from etcdpy.net.http1.messages import BodyTooLarge, Request, Response
 from etcdpy.net.http1.responses import JSON
 from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
-from etcdpy.server.base.scheduler import SLICE_S
+from etcdpy.server.interfaces.scheduler import SLICE_S
 lazy from etcdpy.api.rpc.http.gateway_websocket import WebSocketCall, browser_token
 
 PREFIX = "/v3/"

@@ -15,7 +15,7 @@ from etcdpy.foundation.metrics import Family, labels
 from etcdpy.net.http1.messages import Handler, Request, Response
 from etcdpy.net.http1.responses import allow_method, error_response
 from etcdpy.server.apply.alarms import CORRUPT, name_of
-from etcdpy.server.base.errors import FlushStalled, NoLeader, ServerError
+from etcdpy.server.interfaces.errors import FlushStalled, NoLeader, ServerError
 from etcdpy.state.mvcc import MvccError
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView

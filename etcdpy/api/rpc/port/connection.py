@@ -24,7 +24,7 @@ from etcdpy.api.rpc.port.redirection import PREFACE_DELAY_S
 from etcdpy.foundation.addresses import join_host_port
 from etcdpy.net.hang_ups import CHECK_INTERVAL_S, ReadDelay, reception, waited_s
 from etcdpy.net.http2 import PREFACE, Engine, ErrorCode
-from etcdpy.server.base.errors import Stopped
+from etcdpy.server.interfaces.errors import Stopped
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.port.port import Port

@@ -25,7 +25,7 @@ from etcdpy.api.rpc.port.abandoned_calls import UNCOUNTED_STREAM_BYTES_MAX, Rema
 from etcdpy.api.rpc.port.redirection import redirect
 from etcdpy.api.rpc.port.trailers import failure_trailers
 from etcdpy.net.http2 import ErrorCode, prepare_headers
-from etcdpy.server.base.errors import TooManyRequests
+from etcdpy.server.interfaces.errors import TooManyRequests
 
 if TYPE_CHECKING:
     from asyncio import Transport

@@ -18,7 +18,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.foundation.metrics import Family
 from etcdpy.net.connection_memory import ConnectionMemory
 from etcdpy.net.http1.connection import ServerConnection
-from etcdpy.server.base.scheduler import Work
+from etcdpy.server.interfaces.scheduler import Work
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

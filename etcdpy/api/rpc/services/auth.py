@@ -18,7 +18,7 @@ from etcdpy.state.auth import NO_USER
 from etcdpy.state.auth.errors import NameTooLong
 from etcdpy.storage.bolt.page import KEY_BYTES_MAX
 lazy from etcdpy.api.rpc.grpc.call import Call
-lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.interfaces.proposals import Result
 
 # Methods whose request is proposed unchanged, each mapped to its field in InternalRaftRequest.
 PROPOSED = {

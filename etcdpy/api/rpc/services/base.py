@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.server.base.proposals import Done, Response, Result
+    from etcdpy.server.interfaces.proposals import Done, Response, Result
     from etcdpy.server.space.delete_size import DeletingRequest
 
 # Compiled code looks an imported name up at each use.

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.api.rpc.services.base import Service
     from etcdpy.proto.wire.kv_requests import Operation
-    from etcdpy.server.base.proposals import Done
+    from etcdpy.server.interfaces.proposals import Done
 
 
 class CheckedWrite:

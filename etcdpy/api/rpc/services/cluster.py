@@ -17,7 +17,7 @@ from etcdpy.proto.rpc_pb2 import (
     MemberUpdateRequest,
 )
 lazy from etcdpy.api.rpc.grpc.call import Call
-lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.interfaces.proposals import Result
 
 
 class Cluster(Service):

@@ -20,7 +20,7 @@ from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import Login
 lazy from etcdpy.api.rpc.grpc.router import Method
-lazy from etcdpy.server.base.scheduler import Scheduler
+lazy from etcdpy.server.interfaces.scheduler import Scheduler
 
 type OnError = Callable[[RpcError], None]
 

@@ -58,7 +58,7 @@ from etcdpy.server.apply.request_checks import (
     is_txn_read_only,
     is_txn_serializable,
 )
-from etcdpy.server.base.errors import NoSpace
+from etcdpy.server.interfaces.errors import NoSpace
 from etcdpy.state.mvcc.ranking import has_filters, is_key_order
 
 if TYPE_CHECKING:
@@ -66,8 +66,8 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.proto.wire.kv_requests import DecodedTxn, Operation, ShortTxn
     from etcdpy.server.apply.quota import SizedRequest
-    from etcdpy.server.base.proposals import Done, Result
-    from etcdpy.server.core.state import State
+    from etcdpy.server.interfaces.proposals import Done, Result
+    from etcdpy.server.member.state import State
 
 
 class KV(Service):

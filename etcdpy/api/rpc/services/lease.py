@@ -20,8 +20,8 @@ from etcdpy.proto.rpc_pb2 import (
     LeaseTimeToLiveRequest,
 )
 from etcdpy.proto.wire.responses import encode_renewal
-from etcdpy.server.base.errors import NoSpace, Stopped
-from etcdpy.server.base.proposals import Result
+from etcdpy.server.interfaces.errors import NoSpace, Stopped
+from etcdpy.server.interfaces.proposals import Result
 from etcdpy.server.requests.lease_lists import Listings, list_leases
 from etcdpy.state.auth.errors import AuthOldRevision
 from etcdpy.state.lease import LeaseNotFound

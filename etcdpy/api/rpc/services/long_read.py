@@ -23,7 +23,7 @@ from etcdpy.api.rpc.services.request_fetch import fetch_first
 from etcdpy.api.rpc.services.shared_list import SharedList
 from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.server.apply.lookups import lookups_of
-from etcdpy.server.base.errors import Stopped
+from etcdpy.server.interfaces.errors import Stopped
 from etcdpy.state.mvcc import Compacted
 
 if TYPE_CHECKING:

@@ -22,14 +22,14 @@ from etcdpy.proto.rpc_pb2 import (
     SnapshotRequest,
     SnapshotResponse,
 )
-from etcdpy.server.base.errors import Stopped, UnknownMethod
+from etcdpy.server.interfaces.errors import Stopped, UnknownMethod
 from etcdpy.server.snapshots.stream import SnapshotAborted
 from etcdpy.state.auth import AuthError
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.api.rpc.services.health import Health
-lazy from etcdpy.server.base.proposals import Result
-lazy from etcdpy.server.base.scheduler import Scheduler
+lazy from etcdpy.server.interfaces.proposals import Result
+lazy from etcdpy.server.interfaces.scheduler import Scheduler
 lazy from etcdpy.server.snapshots import SnapshotReader
 lazy from etcdpy.state.mvcc import HashKV, Store
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from etcdpy.server.base.errors import Stopped
+from etcdpy.server.interfaces.errors import Stopped
 from etcdpy.state.mvcc.key_lookups import FIRST_ROWS_MAX, KeyLookups
 from etcdpy.storage.backend import BackendClosed, Reader
 from etcdpy.storage.backend.budget import StepBudget

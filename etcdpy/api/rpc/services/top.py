@@ -15,7 +15,7 @@ from etcdpy.api.rpc.grpc.traffic import Traffic
 from etcdpy.api.rpc.grpc.traffic_tables import Tables
 from etcdpy.proto.load import REPORTED_ROWS_MAX, SUMS, TABLES, TOP, check_request
 from etcdpy.proto.top_pb2 import TopRequest, TopResponse
-from etcdpy.server.base.scheduler import Lane
+from etcdpy.server.interfaces.scheduler import Lane
 from etcdpy.state.auth import NO_USER
 from etcdpy.state.auth.errors import PermissionDenied
 from etcdpy.state.mvcc.watch.watcher import WatcherState

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import auth_info, token_of
-from etcdpy.server.base.scheduler import Lane
+from etcdpy.server.interfaces.scheduler import Lane
 from etcdpy.state.auth import AuthError
 from etcdpy.state.auth.errors import AuthOldRevision, InvalidAuthToken, PermissionDenied, UserEmpty
 from etcdpy.state.mvcc.watch.watcher import WatcherState

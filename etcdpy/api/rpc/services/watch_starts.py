@@ -13,12 +13,12 @@ import asyncio
 from functools import partial
 from typing import Final
 
-from etcdpy.server.core.origin import UNBUMPED_KEY
+from etcdpy.server.member.origin import UNBUMPED_KEY
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 from etcdpy.state.mvcc.watch.watcher import WatcherState
 from etcdpy.storage.backend import Bucket
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
-lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.member.state import State
 lazy from etcdpy.state.mvcc.watch.watcher import Watcher
 
 # A program may wait for a revision in the near future. etcd's own tests go up to 100 ahead.

@@ -20,7 +20,7 @@ from etcdpy.state.auth import AuthError, Login
 from etcdpy.state.auth.store import FIRST_REVISION, ROOT
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.net.http1.messages import Request
-lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.interfaces.proposals import Result
 
 
 class KeyAccess:

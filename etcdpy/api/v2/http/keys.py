@@ -19,8 +19,8 @@ from etcdpy.api.v2.store import KEYS_ROOT, StoreFault, V2Action, V2Error, V2Even
 from etcdpy.api.v2.store.errors import MESSAGES, V2Code
 from etcdpy.net.http1.messages import BodyTooLarge, Handler, Request, Response
 from etcdpy.net.http1.responses import JSON, method_not_allowed
-from etcdpy.server.base.errors import NoSpace
-from etcdpy.server.base.proposals import Done, Result, ignore_result
+from etcdpy.server.interfaces.errors import NoSpace
+from etcdpy.server.interfaces.proposals import Done, Result, ignore_result
 from etcdpy.state.auth.errors import PermissionDenied, UserEmpty
 from etcdpy.state.cluster.member import go_json
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView

@@ -7,7 +7,7 @@ from etcdpy.api.v2.http.observer import V2Observer, recorded_result
 from etcdpy.net.http1.messages import BodyTooLarge, Request, Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.proposals import Done, Result, ignore_result
+from etcdpy.server.interfaces.proposals import Done, Result, ignore_result
 from etcdpy.state.auth.errors import UserEmpty
 from etcdpy.state.cluster.ids import parse_id
 from etcdpy.state.cluster.member import go_json

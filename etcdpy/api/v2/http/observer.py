@@ -6,7 +6,7 @@ from typing import Protocol
 from etcdpy.api.callbacks import result_of
 lazy from etcdpy.net.http1.messages import Request as HttpRequest
 lazy from etcdpy.proto.etcdserver_pb2 import Request
-lazy from etcdpy.server.base.proposals import Done, Result
+lazy from etcdpy.server.interfaces.proposals import Done, Result
 lazy from etcdpy.server.requests.membership_changes import MemberChange
 
 

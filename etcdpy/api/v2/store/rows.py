@@ -8,7 +8,7 @@ import json
 
 from etcdpy.api.v2.store.events import MalformedEvent, V2Event, parse_event
 from etcdpy.api.v2.store.node import Node
-from etcdpy.server.base.extension import CorruptExtension
+from etcdpy.server.interfaces.extension import CorruptExtension
 from etcdpy.state.cluster.member import go_json
 from etcdpy.storage.backend import Bucket
 lazy from etcdpy.state.cluster.membership import BucketWriter

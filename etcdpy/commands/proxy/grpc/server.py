@@ -31,8 +31,8 @@ from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 from etcdpy.commands.proxy.pauses import watch_pauses
 from etcdpy.foundation.metrics.process import process_families
 from etcdpy.net.tasks import cancel_all
-from etcdpy.server.base.damage import Damage
-from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.interfaces.damage import Damage
+from etcdpy.server.interfaces.scheduler import Scheduler
 from etcdpy.server.repair.damage_guard import Guard
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.client.settings import Settings

@@ -12,12 +12,12 @@ from etcdpy.operations.backup import names
 from etcdpy.operations.backup.archiver.survey import End, Survey
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.operations.backup.format import BaseManifest, BaseState, Damage, Gap
-from etcdpy.server.base.errors import ServerError
+from etcdpy.server.interfaces.errors import ServerError
 from etcdpy.storage.backend import BackendError
 lazy from etcdpy.operations.backup.archive import BaseWriter
 lazy from etcdpy.operations.backup.archiver.backlog import Backlog
 lazy from etcdpy.operations.backup.archiver.environment import BaseReader, Environment
-lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.interfaces.proposals import Result
 
 # Bytes read per step, and steps uploaded per background job.
 STEP_BYTES = 64 << 10

@@ -13,11 +13,11 @@ lazy from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
 if TYPE_CHECKING:
     from etcdpy.operations.backup.archive import Archive
     from etcdpy.raft.messages import Snapshot
-    from etcdpy.server.background.publishing import Publishing
-    from etcdpy.server.base.platform import Platform, Worker
-    from etcdpy.server.core.member import Member
     from etcdpy.server.disk.log_writer import RaftStorage
+    from etcdpy.server.interfaces.platform import Platform, Worker
+    from etcdpy.server.member.member import Member
     from etcdpy.server.space.volumes import VolumeMonitor
+    from etcdpy.server.tasks.publishing import Publishing
 
 
 MIB = 1 << 20

@@ -4,7 +4,7 @@ from functools import partial
 
 lazy from etcdpy.operations.backup.archiver.backlog import Backlog
 lazy from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 
 # If the process is paused for longer than this, marks are approximate until the member has caught up.
 PAUSE_S = 1.0

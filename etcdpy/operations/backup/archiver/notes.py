@@ -13,7 +13,7 @@ from etcdpy.foundation.durations import duration_text
 from etcdpy.operations.backup.format import Mark, Timeline
 from etcdpy.server.report.backup_settings import PLACE_KEY, SETTINGS_KEY, Origin, Settings
 from etcdpy.storage.backend import Bucket
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.member.member import Member
 
 SOURCE_KEY = b"backup_source"
 _BASE_KEY = b"backup_base"

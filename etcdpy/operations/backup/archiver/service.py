@@ -28,8 +28,8 @@ from etcdpy.storage.wal import SEGMENT_BYTES, EntryUnavailable
 lazy from etcdpy.api.rpc.grpc.router import Method
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.server.base.platform import MemberLoop, Platform
-lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.interfaces.platform import MemberLoop, Platform
+lazy from etcdpy.server.member.member import Member
 lazy from etcdpy.server.runtime import Runtime
 
 # How long a stopping member waits for its last upload.

@@ -3,7 +3,7 @@
 from etcdpy.operations.backup.archive import CLOCK_SKEW_NS_MAX, merge_periods
 from etcdpy.operations.backup.format import Period
 from etcdpy.server.runtime import NS_PER_S
-lazy from etcdpy.server.base.platform import Platform
+lazy from etcdpy.server.interfaces.platform import Platform
 
 
 class WallClock:
