@@ -83,10 +83,6 @@ def run(
     return process.end_by(result) if isinstance(result, signal.Signals) else result
 
 
-def _exit_status(error: Exception) -> int:
-    return EXIT_REMOVED if isinstance(error, PermanentlyRemoved) else EXIT_FAILURE
-
-
 async def _run(
     config: Config, log: Logger, root_password: str, on_ready: _OnReady, on_failure: Callable[[str], None]
 ) -> signal.Signals | int:
@@ -112,7 +108,7 @@ async def _run(
         text = start_error_text(error, config)
         log.error("failed to start etcd", error=text)
         on_failure(text)
-        return _exit_status(error)
+        return EXIT_FAILURE
     except Exception as error:
         crash_note.write(error)
         raise
@@ -136,7 +132,7 @@ async def _run(
     is_closed = await _close(server)
     if not signalled.done():
         on_failure(error_text(server.failed.result()))
-        return _exit_status(server.failed.result())
+        return EXIT_REMOVED if isinstance(server.failed.result(), PermanentlyRemoved) else EXIT_FAILURE
     return signalled.result() if is_closed else EXIT_FAILURE
 
 

@@ -99,8 +99,7 @@ Part = bytes | MeasuredRange
 class LargeResponse:
     """A single-message response of any size.
 
-    Call `open`, then `measure_some` in each step until `is_measured`, then `assemble`, and yield from `send`.
-    Call `close` however that ends.
+    Yield from `measure`, call `assemble`, and yield from `send`. Always call `close` afterwards.
 
     Args:
         head: the encoded header of the message.
@@ -109,6 +108,7 @@ class LargeResponse:
 
     Attributes:
         is_collecting: whether all key-values so far are kept, to be sent in one piece.
+        measured: one entry for each range, to be passed to `assemble`.
     """
 
     def __init__(self, read: LongRead, head: bytes, bytes_max: int, applied: str = "") -> None:
@@ -124,13 +124,12 @@ class LargeResponse:
         self.is_collecting = True
         self._collected_bytes = 0
         self._collected_keys = 0
-        self._measured: list[MeasuredRange] = []
-        self._unmeasured: deque[MeasuredRange] = deque()
+        self.measured: list[MeasuredRange] = []
         self._whole: EncodedList | None = None
         self._parts: deque[Part] = deque()  # what remains to be sent in chunks
 
-    def open(self, ranges: Sequence[OpenRange]) -> list[MeasuredRange]:
-        """Take over the ranges and what has been read of them. Return them as parts for `assemble`."""
+    def measure(self, ranges: Sequence[OpenRange]) -> Waits[None]:
+        """Take over the ranges and what has been read of them, and read the rest in steps."""
         read = self._read
         # While the response to an applied write waits, a compaction could discard the keys that it needs.
         read.may_wait = not self._applied
@@ -141,21 +140,17 @@ class LargeResponse:
             # any number of such reads.
             self._collected_bytes = READ_BYTES
             self._client.reserve(READ_BYTES)
-        self._measured = [MeasuredRange(open_range.reader) for open_range in ranges]
-        self._unmeasured.extend(self._measured)
-        for measured, open_range in zip(self._measured, ranges, strict=True):
+        self.measured = [MeasuredRange(open_range.reader) for open_range in ranges]
+        for measured, open_range in zip(self.measured, ranges, strict=True):
             self._add(measured, open_range.kvs)
             open_range.kvs.clear()
-        return self._measured
+        unmeasured = deque(self.measured)
+        while unmeasured:
+            yield Wait.STEP
+            self._measure_some(unmeasured)
 
-    @property
-    def is_measured(self) -> bool:
-        """Whether all ranges have been read once."""
-        return not self._unmeasured
-
-    def measure_some(self) -> None:
+    def _measure_some(self, unmeasured: deque[MeasuredRange]) -> None:
         """Read the next chunk of a long range, or as many short ranges as fit into one step."""
-        unmeasured = self._unmeasured
         budget = StepBudget(self._read.store.rows_max, STEP_BYTES)
         while True:
             measured = unmeasured[0]
@@ -166,7 +161,7 @@ class LargeResponse:
                 return
             # Keep the sorted results only if this is the only range and it will not wait for memory. A Txn
             # may have many sorted ranges, and only one of them should be in memory at a time.
-            reader.rewind(len(self._measured) == 1 and not self._is_buffered_whole)
+            reader.rewind(len(self.measured) == 1 and not self._is_buffered_whole)
             unmeasured.popleft()
             if not unmeasured:
                 return
@@ -216,7 +211,7 @@ class LargeResponse:
     def close(self) -> None:
         """Release the memory of all key-values that have been kept."""
         self._stop_collecting()
-        for measured in self._measured:
+        for measured in self.measured:
             measured.drop_buffer()
 
     def _send_error(self, error: Exception) -> None:
@@ -235,7 +230,7 @@ class LargeResponse:
             # With the error's own status code, a client could repeat the Txn, or assume that it was rejected.
             code = Code.DATA_LOSS if status.code is Code.DATA_LOSS else Code.UNKNOWN
             return RpcError(code, f"etcdserver: {self._applied}, but the response is incomplete: {reason}")
-        if is_compacted and not any(measured.reader.names_revision for measured in self._measured):
+        if is_compacted and not any(measured.reader.names_revision for measured in self.measured):
             # etcd's text says that the *required* revision is compacted, but this request has named none.
             return RpcError(status.code, f"etcdserver: the response is incomplete: {_COMPACTED_MEANWHILE}")
         return status
@@ -245,7 +240,7 @@ class LargeResponse:
         self.is_collecting = False
         self._client.reserve(-self._collected_bytes)
         self._collected_bytes = 0
-        for measured in self._measured:
+        for measured in self.measured:
             measured.fields = []
 
     def _add(self, measured: MeasuredRange, kvs: list[bytes]) -> None:
@@ -274,7 +269,7 @@ class LargeResponse:
 
     def _may_buffer_list(self) -> bool:
         """Return whether this is a single list whose client has no backlog, and receives it in chunks."""
-        is_list = len(self._measured) == 1 and not self._applied
+        is_list = len(self.measured) == 1 and not self._applied
         return is_list and self._bytes_max > 0 and not self._is_buffered_whole
 
     def _start_chunks(self, size: int) -> None:
@@ -283,9 +278,9 @@ class LargeResponse:
         self._call.start_long_reply(size)
         if self._is_buffered_whole:
             self._read.may_wait = False  # the transport has already reserved all the memory
-        elif self._measured[0].buffer is not None:
+        elif self.measured[0].buffer is not None:
             self._read.may_wait = False  # sending from the buffer frees memory
-            self._measured[0].reader.close()  # an open reader would let a slow client delay compactions
+            self.measured[0].reader.close()  # an open reader would let a slow client delay compactions
 
     def _send_chunk(self) -> None:
         """Send the pending parts, with up to one chunk of key-values."""
@@ -310,12 +305,9 @@ class LargeResponse:
         client = self._client
         has_room = client.held_bytes < PENDING_BYTES_MAX and client.has_room(Need.MESSAGE, CHUNK_BYTES)
         is_lean = not (has_room or client.may_buffer or self._is_buffered_whole)
-        rows_max = self._read.store.rows_max
-        budget = (
-            StepBudget(min(rows_max, LEAN_ROWS), LEAN_CHUNK_BYTES)
-            if is_lean
-            else StepBudget(rows_max, CHUNK_BYTES)
-        )
+        store = self._read.store
+        rows_max = min(store.rows_max, LEAN_ROWS) if is_lean else store.rows_max
+        budget = StepBudget(rows_max, LEAN_CHUNK_BYTES if is_lean else CHUNK_BYTES)
         parts = self._parts
         while parts:
             part = parts[0]
@@ -344,12 +336,9 @@ def send_large_txn(read: LongRead, head: bytes, txn: LargeTxnResponse, applied: 
     """Read the rest of a Txn's ranges, and send its response. See `LargeResponse` for the arguments."""
     response = LargeResponse(read, head, TXN_RESPONSE_BYTES_MAX, applied)
     try:
-        measured = response.open(txn.ranges)
-        while not response.is_measured:
-            yield Wait.STEP
-            response.measure_some()
+        yield from response.measure(txn.ranges)
         revisions = [open_range.revision for open_range in txn.ranges]
-        response.assemble(_txn_parts(txn.response, zip(revisions, measured, strict=True))[0])
+        response.assemble(_txn_parts(txn.response, zip(revisions, response.measured, strict=True))[0])
         yield from response.send()
     finally:
         response.close()

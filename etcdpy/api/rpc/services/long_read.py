@@ -6,7 +6,7 @@ the generator. So a generator never runs for an RPC that has ended during a wait
 Other requests are applied during a wait. They may revoke the caller's permission or replace the store, and
 damage may be found. The driver therefore checks the read before it resumes the generator:
 
-- Until the read has called `hold`, the check is `readable_store`, whose result becomes `LongRead.store`.
+- Until the read has called `hold`, the driver calls `check_permission`.
 - After that, the read stays at one revision, and shows nothing that is written later. It no longer needs the
   permission, but it fails if the store is replaced or one of its keys is found to be damaged.
 """
@@ -98,7 +98,6 @@ class LongRead:
         checked_at: when the last check of the permission began.
         size: the expected bytes of the response, or 0. The steps of smaller reads are scheduled separately.
         may_wait: whether a step may wait for memory or for the disk.
-        checks_each_step: whether the permission is still checked after `hold`.
         on_failure: called if the RPC ends before the generator does, with the error or None for a cancel.
         send_error: replaces `Call.fail_with`.
     """
@@ -111,7 +110,6 @@ class LongRead:
         self.checked_at = 0.0
         self.size = 0
         self.may_wait = True
-        self.checks_each_step = False
         self.on_failure: Callable[[Exception | None], None] | None = None
         self.send_error: Callable[[Exception], None] | None = None
         self._operation = operation
@@ -136,6 +134,11 @@ class LongRead:
         self._resume(False)
 
     # For the generator.
+
+    def check_permission(self) -> None:
+        """Update `store`, or raise if the caller may not read the keys or they are known to be damaged."""
+        assert self._operation is not None, "the permission of a read without an operation is checked"
+        self.store = readable_store(self.member, self.call, self._operation)
 
     def hold(self, readers: Sequence[RangeReader]) -> None:
         """Note that the read now stays at one revision, and take over its readers until the RPC ends."""
@@ -242,11 +245,9 @@ class LongRead:
                 raise Stopped  # a snapshot from the leader has replaced the store
             if not member.state.damage.is_healthy:
                 member.guard.check_keys([reader.key_read for reader in self._readers])
-            if not self.checks_each_step:
-                return
-        assert self._operation is not None, "a read without an operation has waited before `hold`"
-        self.checked_at = member.clock()
-        self.store = readable_store(member, self.call, self._operation)
+        else:
+            self.checked_at = member.clock()
+            self.check_permission()
 
     def _fail(self, error: Exception) -> None:
         send_error = self.send_error or self.call.fail_with

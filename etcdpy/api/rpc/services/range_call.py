@@ -73,17 +73,7 @@ class RangeCall(DecodedRange):
     If `request` is None, the current value of `key` is read.
     """
 
-    __slots__ = (
-        "_arrived",
-        "_began",
-        "_call",
-        "_clock",
-        "_grant",
-        "_member",
-        "_request",
-        "_service",
-        "_size",
-    )
+    __slots__ = ("_arrived", "_began", "_call", "_clock", "_grant", "_member", "_service", "_size")
 
     def __init__(
         self, service: Service, member: MemberView, call: Call, key: bytes, request: RangeRequest | None
@@ -92,7 +82,6 @@ class RangeCall(DecodedRange):
         self._member = member
         self._call = call
         super().__init__(key, b"" if request is None else request.range_end, request)
-        self._request = request
         self._size = 0  # the last estimate of the response's size
         self._grant = _NO_GRANT
         self._clock: Callable[[], float] = member.clock
@@ -104,7 +93,7 @@ class RangeCall(DecodedRange):
         if error is not None:
             self._call.fail(to_rpc_error(error))
             self._record_failure(None)
-        elif self._request is None:
+        elif self.message is None:
             self.run()
         else:
             self._member.work.run(self.run, self._call.client)
@@ -151,18 +140,16 @@ class RangeCall(DecodedRange):
 
         read.size = self._size
         read.on_failure = self._record_unfinished
-        shared = SharedList(read.store.range_cache, _range_cache_key(self.message) if may_share else None)
         response = LargeResponse(read, self._service.header(rest.revision), RESPONSE_BYTES_MAX)
+        shared = SharedList(read.store.range_cache, _range_cache_key(self.message) if may_share else None)
         try:
-            shared.offer()
-            measured = response.open([rest])[0]
-            while not response.is_measured:
+            for step in response.measure([rest]):
                 if not response.is_collecting:
                     shared.end(None)  # only a response in one piece can be shared
-                yield Wait.STEP
-                response.measure_some()
+                yield step
             read.on_failure = None
             self._record_read(True)
+            measured = response.measured[0]
             shared.end(response.assemble([measured, measured.tail]))
             yield from response.send()  # waits 6 and 7
         finally:
@@ -172,8 +159,8 @@ class RangeCall(DecodedRange):
     # Attempts to respond. One that has to wait keeps nothing that it has read.
 
     def _attempt(self, store: Store) -> _Rest:
-        if self._request is not None:
-            return self._attempt_range(store, self._request)
+        if self.message is not None:
+            return self._attempt_range(store, self.message)
         call = self._call
         header = self._service.header(store.revision)
         kv = store.get(self.key)
@@ -257,7 +244,7 @@ class RangeCall(DecodedRange):
         return None
 
     def _is_cached(self, store: Store) -> bool:
-        cache_key = None if self._request is None else _range_cache_key(self._request)
+        cache_key = None if self.message is None else _range_cache_key(self.message)
         return cache_key is not None and store.range_cache.get(cache_key) is not None
 
     # Backpressure.

@@ -14,7 +14,6 @@ from etcdpy.state.mvcc.values import STEP_BYTES
 if TYPE_CHECKING:
     from etcdpy.api.rpc.services.base import Service
     from etcdpy.api.rpc.services.long_read import LongRead, Waits
-    from etcdpy.state.mvcc import RangeReader
 
 # The first chunk is small, so that the client gets a response quickly. Later chunks grow towards
 # --max-request-bytes.
@@ -35,9 +34,8 @@ def stream_range(read: LongRead, service: Service, request: RangeRequest) -> Wai
         yield Wait.FETCH
     if not read.client.admits(Need.READ, READ_BYTES):
         yield admission_to_read(estimate_range(read.store, request))
-    chunks = _Chunks(read, request, service.header(read.store.revision), read.store.open_range(request))
+    chunks = _Chunks(read, request, service.header(read.store.revision))
     read.hold([chunks.reader])
-    read.checks_each_step = True  # as in etcd, each chunk needs the permission
     yield Wait.STEP
     while chunks.send_next():
         yield Wait.CHUNK
@@ -47,19 +45,17 @@ def stream_range(read: LongRead, service: Service, request: RangeRequest) -> Wai
 class _Chunks:
     """Divides a range into the messages of a stream."""
 
-    def __init__(self, read: LongRead, request: RangeRequest, head: bytes, reader: RangeReader) -> None:
-        self.reader = reader
+    def __init__(self, read: LongRead, request: RangeRequest, head: bytes) -> None:
+        self.reader = read.store.open_range(request)
         self._read = read
         self._request = request
         self._head = head
         self._chunk_keys = FIRST_CHUNK_KEYS
-        self._chunk_bytes = read.member.config.max_request_bytes
-        self._clock = read.member.clock
-        self._read_times = read.member.metrics.reads
         self._read_s = 0.0  # time spent so far on reading the next chunk
 
     def send_next(self) -> bool:
         """Read for one step, and send a message if that completes one. Return whether more steps follow."""
+        self._read.check_permission()  # as in etcd, each chunk needs the permission
         kvs = self._read_some()
         reader = self.reader
         if reader.at_end:
@@ -74,10 +70,11 @@ class _Chunks:
 
         As in etcd, the metrics count each chunk as one range.
         """
-        clock = self._clock
-        reads = self._read_times
+        member = self._read.member
+        clock = member.clock
+        reads = member.metrics.reads
         reader = self.reader
-        chunk_bytes = self._chunk_bytes
+        chunk_bytes = member.config.max_request_bytes
         started = clock()
         try:
             if self._read.client.may_buffer:

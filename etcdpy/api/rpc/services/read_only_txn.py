@@ -8,7 +8,6 @@ from etcdpy.api.rpc.grpc.errors import FAULTS
 from etcdpy.api.rpc.services.large_response import send_large_txn
 from etcdpy.api.rpc.services.long_read import RANGE_ROWS, Wait, admission_to_read
 from etcdpy.api.rpc.services.read_sizes import estimate_response, estimate_txn, may_send_at_once
-from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import keys_read
 from etcdpy.server.apply.compares import RangeCompares, key_compare_holds
@@ -115,7 +114,7 @@ class ReadOnlyTxn:
                 return response
             # The revision was compacted between two steps. Starting again shows newer values, for which the
             # caller may have lost the permission.
-            readable_store(read.member, read.call, txn)
+            read.check_permission()
 
     def _compare(self, reads: CountedReads) -> Waits[bool]:
         """Return whether the outermost compares hold."""

@@ -15,6 +15,7 @@ class SharedList:
 
     Any write to the range evicts the placeholder, so identical requests that find it can safely wait for the
     same response. If the placeholder is still cached when the read ends, the response takes its place.
+    Without a `key`, nothing is cached or shared.
 
     Attributes:
         followers: the callbacks of the waiting requests, which receive `response`.
@@ -26,11 +27,8 @@ class SharedList:
         self._key = key
         self.followers: list[Callable[[EncodedList | None], None]] = []
         self.response: EncodedList | None = None
-
-    def offer(self) -> None:
-        """Put the placeholder into the cache, unless the request has no cache key."""
-        if self._key is not None:
-            self._cache.add(self._key, self, 0)
+        if key is not None:
+            cache.add(key, self, 0)
 
     def end(self, response: EncodedList | None) -> None:
         """Remove the placeholder, and pass the response to the followers. Later calls do nothing."""
