@@ -87,7 +87,7 @@ def open_tracing(config: Config) -> Tracing:
 
 
 def warn_about_settings(config: Config, log: Logger) -> None:
-    """Log what makes this member slow, and the settings that have no effect."""
+    """Warn about slow checksums, and about settings that have no effect."""
     if has_slow_checksums():
         log.warn(slow_checksums_warning())
     for warning in find_ineffective(config):
@@ -170,6 +170,6 @@ async def choose_cluster(
 
 
 def _database_files(config: Config, log: Logger) -> DatabaseFiles:
-    """Return the access to the database for a step that runs before the member exists."""
+    """Return a `DatabaseFiles` for a step that reads the database before the member exists."""
     loop = MemberLoop(asyncio.get_running_loop())
     return DatabaseFiles(config, bootstrap.layout(config).backend, loop.call_from_thread, log)

@@ -39,8 +39,8 @@ type _OnReady = Callable[[Server], None] | None
 SWITCH_INTERVAL_S = 0.000_5
 # Requests create no reference cycles, so the default thresholds only waste time. But a collection stops the
 # event loop for 0.6 ms for each 1,000 objects that it visits. So the two young generations stay small, and a
-# full collection follows only after millions of new objects. With 6,000, the requests in flight would
-# start collections, which cost a put 3 %.
+# full collection follows only after millions of new objects. With a first threshold of 6,000, the objects
+# of the requests in flight were enough to start collections, which made a put 3 % slower.
 GC_THRESHOLDS = (20_000, 0, 120)
 # Exit status after a disk failure or an internal error.
 EXIT_FAILURE = 1
@@ -75,7 +75,7 @@ def run(
     # Limits how long a thread that finishes disk I/O waits for the event loop to release the GIL.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     keep_late_modules()
-    gc.collect()  # each dataclass with slots has replaced a class, which is now garbage
+    gc.collect()  # `dataclass(slots=True)` discards the original class, which `freeze` would keep
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
     gc.enable()
@@ -90,10 +90,10 @@ async def _run(
     faults = ExceptionHandler(log)
     loop.set_exception_handler(faults)
     signalled = process.stop_signal()
-    on_hangup(loop, lambda: None)  # logrotate may send it at any time
+    on_hangup(loop, lambda: None)  # logrotate may send SIGHUP during the start, which must not end it
     where = bootstrap.layout(config)
     crash_note = CrashNote(where.snap_dir)
-    if os.access(where.lock, os.W_OK):  # a directory that is new or belongs to etcd gets no note yet
+    if os.access(where.lock, os.W_OK):  # without our lock file, the directory is new or belongs to etcd
         crash_note.arm()
     # The first member of a new cluster waits here for its peers, so a signal must be able to end the wait.
     starting = loop.create_task(start(config, log, root_password=root_password))

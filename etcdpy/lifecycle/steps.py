@@ -77,7 +77,7 @@ LOGIN_THREADS_MAX = 32
 class Stop(IntEnum):
     """The steps of a stop, in their order. A step is skipped if the start has not opened its resource."""
 
-    CONSOLE = auto()  # close its connections to other members
+    CONSOLE = auto()  # close the web console's connections to other members
     WATCH_EVENTS = auto()  # events of acknowledged writes may still be queued; send them
     CLIENT_PORT = auto()  # reject new RPCs, and let the running ones finish
     LEADERSHIP = auto()  # transfer it, to spare the cluster an election timeout
@@ -163,7 +163,7 @@ async def _open(
     preparation.warn_about_settings(config, log)
     backup = Backup(config, log) if config.backup_url else None
 
-    bootstrap.check_data_directory(config, log)  # before the lock, which adds a file
+    bootstrap.check_data_directory(config, log)  # first: the lock would add a file to a refused directory
     lock = bootstrap.lock_data_directory(bootstrap.layout(config))
     shutdown.add(Stop.LOCK, partial(os.close, lock))
     preparation.prepare_files(config, log)
@@ -247,10 +247,10 @@ class Server:
             startup.wait_until_published,  # waits for a quorum to commit this member's name and URLs
             startup.compare_members,  # after a join, the peers must have the same member list
             self._guard.confirm_joined,  # removes the marker file that `recover --set-aside` has left
-            self._require_login,  # refuse to serve an open store if the settings ask for a login
+            self._require_login,  # fail if the settings require authentication, but it is disabled
             self._become_voter,  # with --join
             self._enable_authentication,  # with a root password
-            self._serve_clients,  # last, so that no client sees a store that is still open to all
+            self._serve_clients,  # last, so that no client is served before authentication is enabled
         ]
         # This timeout has no deadline. `_fail` makes it expire, which cancels the step that is waiting.
         starting = asyncio.timeout(None)
@@ -267,8 +267,8 @@ class Server:
             self._starting = None
 
     def _fail(self, error: Exception) -> None:
-        if not isinstance(error, PermanentlyRemoved):  # the state of a member that has failed is not trusted
-            self._may_write = False
+        if not isinstance(error, PermanentlyRemoved):
+            self._may_write = False  # the state in memory may be wrong, so the stop must not flush it
         if not self.failed.done():
             self.failed.set_result(error)
             if self._starting is not None:
@@ -312,7 +312,8 @@ class Server:
         with explained(self._databases.path):
             self._runtime = Runtime(config, self.log, cluster, platform, self._fail)
         self.member = self._runtime.member
-        self._may_write = False  # if no descriptor or thread is left for the writer, a flush would fail too
+        # If the log writer cannot be created for lack of descriptors or threads, a flush would fail too.
+        self._may_write = False
         self._shutdown.add(Stop.FILES, self._close_files)
         if config.unsafe_no_fsync:
             self._disk = LogWriter(loop.call_from_thread, skips_syncs=True)
@@ -433,6 +434,7 @@ class Server:
         )
 
     async def _require_login(self) -> None:
+        # `require_login` checks the settings too, but most members need not import its module.
         if not self._root_password and self.config.requests(ROOT_PASSWORD):
             await root_user.require_login(self.member)
 

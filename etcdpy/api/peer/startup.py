@@ -15,7 +15,7 @@ lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 
 class Startup:
-    """The steps of a start that involve the peers or precede them. `lifecycle.steps` has their order.
+    """The steps of a start from the checks of the data to the join. `lifecycle.steps` has their order.
 
     Args:
         cluster: the cluster of a new member, or None if the member has data.
@@ -35,7 +35,7 @@ class Startup:
         membership = self._member.state.membership
         own = membership.get(self._member.member_id)
         is_joining = self._config.is_joining if cluster is not None else own is None or not own.is_started
-        # A learner that was refused stays one, so its next start has to be refused too.
+        # A member that fails `compare_members` remains a learner. A restart must not skip the comparison.
         self._compares_members = is_joining or self._member.is_learner
         if cluster is not None and is_joining:
             membership.expect(cluster.local.id, (member.id for member in cluster.members))
@@ -92,7 +92,7 @@ class Startup:
 
     async def wait_until_published(self) -> None:
         """Wait until `on_published` is called."""
-        await asyncio.shield(self._published)  # the check of the peer URLs waits for it too
+        await asyncio.shield(self._published)  # a cancel must not end `url_check`, which awaits it too
 
     async def compare_members(self) -> None:
         """Raise BootstrapError if the member has joined, but its peers have another member list."""

@@ -137,7 +137,7 @@ class KV(Service):
             return
         request = decode_request(RangeRequest, data)
         check_range(request)
-        call.request = data  # a list can take seconds, and `etcdpyctl top` may start in the meantime
+        call.request = data  # for `etcdpyctl top`, which may be started while a long read is running
         range_call = RangeCall(self, self._member, call, request.key, request)
         if request.serializable:
             self._member.work.run(range_call.run, call.client)

@@ -104,7 +104,7 @@ class LargeResponse:
     Args:
         head: the encoded header of the message.
         bytes_max: a larger response is sent in chunks, if the transport can stream it.
-        applied: for a Txn that has written, a sentence that says so. Every error begins with it.
+        applied: for a Txn with writes, "the txn was applied at ...". Every error message begins with it.
 
     Attributes:
         is_collecting: whether all key-values so far are kept, to be sent in one piece.
@@ -136,8 +136,8 @@ class LargeResponse:
         read.send_error = self._send_error
         read.hold([open_range.reader for open_range in ranges])
         if ranges[0].reader.is_put_off and not self._is_buffered_whole:
-            # The first chunk is still on the disk. Unless its memory counts already, backpressure would admit
-            # any number of such reads.
+            # The first chunk has yet to be loaded from the disk, so this read uses no memory so far.
+            # Without a reservation, backpressure would admit any number of such reads.
             self._collected_bytes = READ_BYTES
             self._client.reserve(READ_BYTES)
         self.measured = [MeasuredRange(open_range.reader) for open_range in ranges]
@@ -268,7 +268,7 @@ class LargeResponse:
                 measured.extend_buffer([])
 
     def _may_buffer_list(self) -> bool:
-        """Return whether this is a single list whose client has no backlog, and receives it in chunks."""
+        """Return whether a `ListBuffer` may keep the key-values, which saves reading them again."""
         is_list = len(self.measured) == 1 and not self._applied
         return is_list and self._bytes_max > 0 and not self._is_buffered_whole
 

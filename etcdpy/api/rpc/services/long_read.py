@@ -53,7 +53,7 @@ SORTED_BYTES_MAX: Final = 128 * 1024
 class Wait(Enum):
     """The waits that need no arguments. The first three come before `LongRead.hold`, the others after it."""
 
-    # For Raft to confirm that this member's store is current. No check follows, so yield TURN next.
+    # For Raft to confirm that this member's store is current. Yield TURN next, which checks the permission.
     CONFIRMATION = auto()
     # For the scheduler, which alternates between clients.
     TURN = auto()
@@ -68,7 +68,7 @@ class Wait(Enum):
 
 
 class Admission:
-    """The wait in the backpressure queue for `need` and `size`, until `memory` bytes are free."""
+    """A wait until backpressure allows `memory` more bytes. `need` and `size` select the queue."""
 
     def __init__(self, need: Need, size: int, memory: int) -> None:
         self.need = need
@@ -77,7 +77,7 @@ class Admission:
 
 
 def admission_to_read(size: int) -> Admission:
-    """Return the wait of a read of about `size` bytes. It reads in steps, so it starts with less."""
+    """Return the wait of a read of about `size` bytes. Its first step needs at most READ_BYTES."""
     return Admission(Need.READ, size, min(size, READ_BYTES))
 
 
@@ -96,10 +96,10 @@ class LongRead:
 
     Attributes:
         checked_at: when the last check of the permission began.
-        size: the expected bytes of the response, or 0. The steps of smaller reads are scheduled separately.
+        size: the expected bytes of the response, or 0. Steps of reads of a similar size share a queue.
         may_wait: whether a step may wait for memory or for the disk.
         on_failure: called if the RPC ends before the generator does, with the error or None for a cancel.
-        send_error: replaces `Call.fail_with`.
+        send_error: if set, it is called instead of `Call.fail_with` to fail the RPC.
     """
 
     def __init__(self, member: MemberView, call: Call, operation: Read | None) -> None:
@@ -196,7 +196,7 @@ class LongRead:
         if on_failure is not None:
             on_failure(error)
 
-    # For a compaction, which has to wait for the readers.
+    # Called by a compaction, which cannot discard a revision while a reader is open at it.
 
     def progress(self) -> object:
         """Return a value that changes when the client reads, or None if the client has nothing to read."""
@@ -290,7 +290,7 @@ class LongRead:
             self._begin(Wait.TURN)
 
     def _on_shared(self, response: EncodedList | None) -> None:
-        # A list can have thousands of followers, so each continues in a step of its own.
+        # Thousands of reads can wait for one response, so each continues in a step of its own.
         self.client.add_step(
             self.member.work, self._run_step, self.size if response is None else response.size
         )
@@ -328,7 +328,7 @@ class LongRead:
         self.client.add_step(self.member.work, self._run_step, self.size)
 
     def _run_step(self) -> None:
-        """Resume the generator, unless the active reader first needs its pages or the right to sort."""
+        """Resume the generator, unless it has to wait for pages or for another read's sort."""
         client = self.client
         assert client.running_reads > 0, "a running read is not counted"
         reader = self._active

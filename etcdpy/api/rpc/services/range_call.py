@@ -10,8 +10,9 @@
     7. chunks         the client, memory and a turn for each     if it is too large to send in one piece
 
 Most reads are answered after 1 and 2, which are plain callbacks because a generator would slow them down. The
-others continue in the generator `RangeCall._waits`. The permission is checked after 2, 3 and 4. From 5 on,
-the read stays at one revision. Each step may also wait for its pages, and for another read's large sort.
+others continue in the generator `RangeCall._waits`. The permission is checked after 2, 3 and 4, and 4 may
+repeat. From 5 on, the read stays at one revision. Each step may also wait for its pages to be loaded, or for
+another read to finish a large sort.
 
 The size of a response is not known in advance, and most are small. So a read does not ask for admission
 first. If backpressure allows no large read, it reads a little, and responds if that is all. Otherwise it
@@ -124,7 +125,7 @@ class RangeCall(DecodedRange):
             yield Wait.FETCH
             self._began = self._clock()
             rest = self._attempt(read.store)
-        may_share = True  # false after a wait for an identical request that had nothing to share
+        may_share = True  # a read that has waited in vain for an identical request does not share its own
         while isinstance(rest, (Admission, SharedList)):
             read.size = self._size
             revision = read.store.revision
@@ -156,7 +157,7 @@ class RangeCall(DecodedRange):
             shared.end(None)
             response.close()
 
-    # Attempts to respond. One that has to wait keeps nothing that it has read.
+    # Attempts to respond. An attempt that ends in wait 4 discards what it has read.
 
     def _attempt(self, store: Store) -> _Rest:
         if self.message is not None:
@@ -270,7 +271,7 @@ class RangeCall(DecodedRange):
         """Return the wait of a complete response, which is discarded and read again afterwards."""
         self._size = size
         if size <= SMALL_BYTES:
-            # This queue overtakes large reads. The response may have grown after the wait, so grant nothing.
+            # Small responses overtake large reads. With a grant, a range that grew meanwhile would too.
             self._grant = _NO_GRANT
             return Admission(Need.MESSAGE, size, size)
         self._grant = size

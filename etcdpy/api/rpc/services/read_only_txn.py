@@ -30,7 +30,7 @@ STEP_ROWS: Final = 256
 
 
 class ReadOnlyTxn:
-    """One read-only Txn RPC. It records its duration, which leaves out the waits before its read."""
+    """One read-only Txn RPC. Its recorded duration excludes the waits before the first key is read."""
 
     def __init__(self, read: LongRead, service: Service, txn: DecodedTxn) -> None:
         self._read = read
@@ -130,7 +130,7 @@ class ReadOnlyTxn:
         try:
             while not is_decided:
                 yield Wait.STEP
-                # The driver looks for damage only in the readers that it holds, and has none of these.
+                # `LongRead` checks only its own readers for damage, and the compares open their own.
                 if not read.member.state.damage.is_healthy:
                     read.member.guard.check_keys(keys_read(self._txn, reads.revision))
                 read.count_work(0, read.store.rows_max)
