@@ -158,6 +158,15 @@ def test_a_read_shows_nothing_that_was_written_after_its_permission_ended(read, 
         assert SECRET not in b"".join(scene.call.sent)
 
 
+def test_a_stream_sends_no_further_chunk_after_its_permission_has_ended():
+    for scene in unfinished("stream", "turn"):
+        sent = list(scene.call.sent)
+        scene.revoke_permission()
+        scene.finish()
+        assert scene.call.sent == sent
+        assert scene.call.error.code == Code.PERMISSION_DENIED
+
+
 @each_read_and_wait
 def test_a_read_fails_once_one_of_its_keys_is_known_to_be_damaged(read, wait):
     for scene in unfinished(read, wait):
