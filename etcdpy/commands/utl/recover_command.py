@@ -9,7 +9,7 @@ from etcdpy.commands.commandline.archive_flags import read_access, read_moment, 
 from etcdpy.commands.utl.flag_values import read_bump
 from etcdpy.commands.utl.output import check_text_or_json
 from etcdpy.operations.recover import requests
-from etcdpy.operations.recover.arguments import bad_argument, is_url, match_wal_dirs
+from etcdpy.operations.recover.arguments import bad_argument, is_url
 from etcdpy.operations.recover.forms import run
 from etcdpy.operations.recover.recovery import errors_of
 from etcdpy.state.cluster.urls import parse_initial_cluster
@@ -38,7 +38,6 @@ def recover(words: Sequence[str], options: Options) -> None:
     elif options.is_set("dry-run"):
         run(requests.Describe(_read_target_member(options), caller))
     elif options.is_set("set-aside"):
-        _refuse_source_logs(options)
         run(requests.SetAside(_read_target_member(options), caller))
     else:
         run(requests.Finish(_read_target_member(options), caller))
@@ -63,7 +62,6 @@ def read_sources(names: tuple[str, ...], chosen: str, options: Options) -> reque
     return requests.Sources(
         names,
         chosen,
-        wal_dirs=options.texts("from-wal-dir"),
         snapshot_path=options.text("snapshot") if "snapshot" in options.given else None,
         needs_digest=not options.is_set("skip-hash-check"),
         access=read_access(options),
@@ -104,7 +102,6 @@ def read_go_back(
     if not options.is_set("dry-run"):
         if not Path(options.text("go-back")).name:  # a copy is found by the last part of its path
             raise bad_argument(BAD_GO_BACK)
-        _refuse_source_logs(options)
     return requests.GoBack(
         _read_target_member(options),
         caller,
@@ -119,15 +116,11 @@ def _read_target_member(options: Options) -> requests.TargetMember:
     return requests.TargetMember(
         data_dir=options.text("data-dir"),
         wal_dir=options.text("wal-dir"),
+        source_wal_dirs=options.texts("from-wal-dir"),
         lock_timeout_s=options.seconds("timeout"),
         allows_missing_log=options.is_set("allow-missing-log"),
         is_new_disk=options.is_set("new-disk"),
     )
-
-
-def _refuse_source_logs(options: Options) -> None:
-    """Raise CommandError for `--from-wal-dir` in a form without sources. It probably means `--wal-dir`."""
-    match_wal_dirs((), options.texts("from-wal-dir"))
 
 
 def check_values(names: Sequence[str], chosen: str, options: Options) -> None:

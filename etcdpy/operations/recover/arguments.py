@@ -43,7 +43,7 @@ def find_directories(names: Sequence[str], request: Build) -> dict[str, Layout]:
     for name in paths:
         require_exists(request.sources.path_of(name))
     directories = [name for name in paths if is_directory(name)]
-    wal_dirs = match_wal_dirs(directories, request.sources.wal_dirs)
+    wal_dirs = match_wal_dirs(directories, request.member.source_wal_dirs)
     return {name: _find_layout(name, wal_dirs.get(name, ""), request) for name in directories}
 
 
@@ -158,7 +158,7 @@ def read_cluster(
 
 
 def match_wal_dirs(directories: Sequence[str], values: Sequence[str]) -> dict[str, str]:
-    """Return the paths in `Sources.wal_dirs` by the name of their source, which may itself contain a `=`."""
+    """Parse SOURCE=PATH values into paths by source. The name of a source may itself contain `=`."""
     wal_dirs = {}
     for value in values:
         name = max(

@@ -114,6 +114,7 @@ def _check_paths(request: Replace | Finish | SetAside | GoBack) -> None:
         _find_sources(request)
     else:
         arguments.check_in_place_target(member)
+        arguments.match_wal_dirs((), member.source_wal_dirs)  # refuses all, because there are no sources
         arguments.check_is_data_directory(member.layout, member.is_new_disk)
 
 

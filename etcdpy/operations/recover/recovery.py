@@ -193,7 +193,7 @@ class Recovery:
         urls = [url for member in unmoved for url in member.client_urls]
         # The report prints the command that starts the new member. With `--from-wal-dir`, the member's usual
         # `--wal-dir` would lead to its old log, so the command has to name the new one.
-        wal_dir = str(self._layout.wal_dir) if request.sources.wal_dirs else request.member.wal_dir
+        wal_dir = str(self._layout.wal_dir) if request.member.source_wal_dirs else request.member.wal_dir
         fenced = removed if scope is not None and scope.fences else None
         client_url = urls[0] if urls else ""
         return NewMember(data_dir, wal_dir, cluster, client_url, revision, has_auth, fenced)

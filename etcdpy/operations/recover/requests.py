@@ -23,11 +23,14 @@ class TargetMember:
     Attributes:
         data_dir: may be empty in a dry run.
         wal_dir: empty if the log is inside the data directory.
+        source_wal_dirs: the separate log directories of the sources, as SOURCE=PATH. PATH alone is enough if
+            only one source is a directory. A form without sources refuses them.
         is_new_disk: whether a member's directory may be missing, or have only other files.
     """
 
     data_dir: str
     wal_dir: str
+    source_wal_dirs: tuple[str, ...]
     lock_timeout_s: float
     allows_missing_log: bool
     is_new_disk: bool
@@ -70,7 +73,6 @@ class Sources:
     Attributes:
         names: the paths of directories, descriptions and snapshots, and the URLs of archives.
         chosen: the name that the operator has chosen, or empty to take the best.
-        wal_dirs: the logs outside their directories, as SOURCE=PATH. For a single directory, PATH is enough.
         snapshot_path: the file of the source called `SNAPSHOT`, if that name is no path. It may be a pipe.
         needs_digest: whether a snapshot must end with its hash.
         timeline_id, moment: the point in an archive. By default it is the newest that fits the directories.
@@ -78,7 +80,6 @@ class Sources:
 
     names: tuple[str, ...]
     chosen: str
-    wal_dirs: tuple[str, ...]
     snapshot_path: str | None
     needs_digest: bool
     access: ArchiveAccess

@@ -36,3 +36,13 @@ def test_a_mistake_is_refused_before_the_directory_is_created(utl, words, error)
     assert done.code == 128
     assert error in done.errors
     assert not (utl.directory / "data").exists()
+
+
+@pytest.mark.parametrize("form", ["--set-aside", "--in-place --go-back=previous"])
+def test_the_wrong_flag_for_a_separate_log_gets_advice_about_the_right_one(utl, form):
+    database = utl.directory / "data/member/snap/db"
+    database.parent.mkdir(parents=True)
+    database.touch()
+    done = utl.run("recover", "--data-dir=data", "--from-wal-dir=wal", *form.split())
+    assert "If the member has a --wal-dir, pass that flag here too" in done.errors
+    assert database.exists()
