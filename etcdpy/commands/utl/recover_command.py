@@ -4,6 +4,7 @@ import hashlib
 import json
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from etcdpy.commands.commandline.archive_flags import read_access, read_moment, read_timeline_id
 from etcdpy.commands.utl.flag_values import read_bump
@@ -15,32 +16,61 @@ from etcdpy.operations.recover.recovery import errors_of
 from etcdpy.state.cluster.urls import parse_initial_cluster
 lazy from etcdpy.operations.invocation.options import Options
 
-BAD_GO_BACK = "--go-back needs a cluster id or a copy, and --in-place, but no source and no --dry-run"
-NO_SOURCES = "recover requires sources: data directories, snapshots, or the URL of an archive"
-NO_DATA_DIR = "--data-dir must name the new directory. To only compare the sources, pass --dry-run"
+
+class Selection(NamedTuple):
+    """The values that `recover` reads from its command line, and that `recover-cluster` works out itself."""
+
+    sources: tuple[str, ...]
+    chosen: str
+    other_members: tuple[str, ...]
+    is_in_place: bool
+    requires_auth: bool
+    sets_aside: bool = False
 
 
 def recover(words: Sequence[str], options: Options) -> None:
-    """Run the form that the sources and flags select. Raises CommandError."""
-    names = tuple(dict.fromkeys(words))
-    chosen = options.text("choose")
-    others = options.texts("other-member")
-    caller = read_caller(options)
+    selection = Selection(
+        sources=tuple(dict.fromkeys(words)),
+        chosen=options.text("choose"),
+        other_members=options.texts("other-member"),
+        is_in_place=options.is_set("in-place"),
+        requires_auth=options.is_set("require-auth"),
+        sets_aside=options.is_set("set-aside"),
+    )
+    run_form(selection, options)
+
+
+def run_form(selection: Selection, options: Options) -> None:
+    """Check the flags, and run the form that they select. Raises CommandError."""
     check_text_or_json("recover", options.text("write-out"))
-    _check_form(names, options)
-    check_values(names, chosen, options)
-    if names:
-        replaced = others if options.is_set("in-place") else None
-        sources = read_sources(names, chosen, options)
-        run(read_build(caller, sources, replaced, options, requires_auth=options.is_set("require-auth")))
+    _check_form(selection, options)
+    _check_values(selection, options)
+    caller = read_caller(options)
+    member = requests.TargetMember(
+        data_dir=options.text("data-dir"),
+        wal_dir=options.text("wal-dir"),
+        source_wal_dirs=options.texts("from-wal-dir"),
+        lock_timeout_s=options.seconds("timeout"),
+        allows_missing_log=options.is_set("allow-missing-log"),
+        is_new_disk=options.is_set("new-disk"),
+    )
+    others = selection.other_members
+    is_dry = options.is_set("dry-run")
+    checks_peers = not options.is_set("skip-peer-check")
+    if selection.sources:
+        build = (member, caller, _read_sources(selection, options), _read_cluster(selection, options), is_dry)
+        if selection.is_in_place:
+            run(requests.Replace(*build, others, checks_peers, options.is_set("without-login")))
+        else:
+            run(requests.Build(*build))
     elif "go-back" in options.given:
-        run(read_go_back(caller, others, options))
-    elif options.is_set("dry-run"):
-        run(requests.Describe(_read_target_member(options), caller))
-    elif options.is_set("set-aside"):
-        run(requests.SetAside(_read_target_member(options), caller))
+        run(requests.GoBack(member, caller, options.text("go-back"), others, checks_peers, is_dry))
+    elif is_dry:
+        run(requests.Describe(member, caller))
+    elif selection.sets_aside:
+        run(requests.SetAside(member, caller))
     else:
-        run(requests.Finish(_read_target_member(options), caller))
+        run(requests.Finish(member, caller))
 
 
 def read_caller(options: Options) -> requests.Caller:
@@ -56,12 +86,12 @@ def read_caller(options: Options) -> requests.Caller:
     )
 
 
-def read_sources(names: tuple[str, ...], chosen: str, options: Options) -> requests.Sources:
+def _read_sources(selection: Selection, options: Options) -> requests.Sources:
     with errors_of("the archive"):
         moment = read_moment(options)
     return requests.Sources(
-        names,
-        chosen,
+        names=selection.sources,
+        chosen=selection.chosen,
         snapshot_path=options.text("snapshot") if "snapshot" in options.given else None,
         needs_digest=not options.is_set("skip-hash-check"),
         access=read_access(options),
@@ -70,16 +100,8 @@ def read_sources(names: tuple[str, ...], chosen: str, options: Options) -> reque
     )
 
 
-def read_build(
-    caller: requests.Caller,
-    sources: requests.Sources,
-    other_members: tuple[str, ...] | None,
-    options: Options,
-    *,
-    requires_auth: bool,
-) -> requests.Build:
-    """Return the request to build in place, or in a new directory if `other_members` is None."""
-    cluster = requests.NewCluster(
+def _read_cluster(selection: Selection, options: Options) -> requests.NewCluster:
+    return requests.NewCluster(
         name=options.text("name"),
         peer_urls=options.text("initial-advertise-peer-urls"),
         initial_cluster=options.text("initial-cluster"),
@@ -87,45 +109,15 @@ def read_build(
         bump=read_bump(options),
         min_revision=options.number("min-revision"),
         root_password_file=options.text("root-password-file"),
-        requires_auth=requires_auth,
-    )
-    shared = (_read_target_member(options), caller, sources, cluster, options.is_set("dry-run"))
-    if other_members is None:
-        return requests.Build(*shared)
-    checks_peers = not options.is_set("skip-peer-check")
-    return requests.Replace(*shared, other_members, checks_peers, options.is_set("without-login"))
-
-
-def read_go_back(
-    caller: requests.Caller, other_members: tuple[str, ...], options: Options
-) -> requests.GoBack:
-    if not options.is_set("dry-run"):
-        if not Path(options.text("go-back")).name:  # a copy is found by the last part of its path
-            raise bad_argument(BAD_GO_BACK)
-    return requests.GoBack(
-        _read_target_member(options),
-        caller,
-        target=options.text("go-back"),
-        other_members=other_members,
-        checks_peers=not options.is_set("skip-peer-check"),
-        is_dry_run=options.is_set("dry-run"),
+        requires_auth=selection.requires_auth,
     )
 
 
-def _read_target_member(options: Options) -> requests.TargetMember:
-    return requests.TargetMember(
-        data_dir=options.text("data-dir"),
-        wal_dir=options.text("wal-dir"),
-        source_wal_dirs=options.texts("from-wal-dir"),
-        lock_timeout_s=options.seconds("timeout"),
-        allows_missing_log=options.is_set("allow-missing-log"),
-        is_new_disk=options.is_set("new-disk"),
-    )
-
-
-def check_values(names: Sequence[str], chosen: str, options: Options) -> None:
-    """Raise CommandError for a wrong value that shows without reading a source, in any form."""
+def _check_values(selection: Selection, options: Options) -> None:
+    """Raise CommandError for a wrong value that can be detected without reading a source."""
     read_bump(options)
+    names = selection.sources
+    chosen = selection.chosen
     if (chosen or "choose" in options.given) and chosen not in names:
         raise bad_argument(f"--choose must be one of the sources: {', '.join(names)}")
     certain = chosen or (names[0] if len(names) == 1 else "")
@@ -138,26 +130,32 @@ def check_values(names: Sequence[str], chosen: str, options: Options) -> None:
         raise bad_argument("--initial-cluster must have one member: recover it, and then let the others join")
 
 
-def _check_form(names: Sequence[str], options: Options) -> None:
+def _check_form(selection: Selection, options: Options) -> None:
     """Raise CommandError unless the sources and flags give one form of the command."""
-    sets_aside = options.is_set("set-aside")
+    names = selection.sources
+    sets_aside = selection.sets_aside
+    is_in_place = selection.is_in_place
     is_dry = options.is_set("dry-run")
-    has_others = bool(options.texts("other-member"))
+    has_others = bool(selection.other_members)
+    has_data_dir = bool(options.text("data-dir"))
     if sets_aside and (names or is_dry or has_others or "go-back" in options.given):
         raise bad_argument("--set-aside takes no source, no --dry-run, no --other-member and no --go-back")
     if "go-back" in options.given:
-        has_target = has_others if is_dry else options.is_set("in-place")
-        if names or not has_target or not options.text("go-back"):
-            raise bad_argument(BAD_GO_BACK)
-    elif has_others and not (options.is_set("in-place") and names):
+        has_members = has_others if is_dry else is_in_place
+        # A copy is found by the last part of its path, which `.` and `/` do not have.
+        target = options.text("go-back") if is_dry else Path(options.text("go-back")).name
+        if names or not has_members or not target:
+            raise bad_argument(
+                "--go-back needs a cluster id or a copy, and --in-place, but no source and no --dry-run"
+            )
+    elif has_others and not (is_in_place and names):
         raise bad_argument("--other-member needs --in-place, with sources or --go-back")
-    for flag in ("in-place", "set-aside"):
-        if options.is_set(flag) and not options.text("data-dir"):
-            raise bad_argument(f"--{flag} needs the member's --data-dir")
-    needs_no_source = (
-        sets_aside or has_others or (options.is_set("in-place") != is_dry and options.text("data-dir"))
-    )
+    if (is_in_place or sets_aside) and not has_data_dir:
+        raise bad_argument(f"--{'in-place' if is_in_place else 'set-aside'} needs the member's --data-dir")
+    needs_no_source = sets_aside or has_others or (is_in_place != is_dry and has_data_dir)
     if not (names or needs_no_source) or not all(names):
-        raise bad_argument(NO_SOURCES)
-    if not options.text("data-dir") and not is_dry:
-        raise bad_argument(NO_DATA_DIR)
+        raise bad_argument("recover requires sources: data directories, snapshots, or the URL of an archive")
+    if not has_data_dir and not is_dry:
+        raise bad_argument(
+            "--data-dir must name the new directory. To only compare the sources, pass --dry-run"
+        )

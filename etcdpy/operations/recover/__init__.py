@@ -21,7 +21,6 @@ Read `decision` first, then `recovery`.
     losses      the writes that each choice gives up
     timelines   the choice among the timelines of an archive, also pure; `timeline_facts` reads them
     requests    one class for each form of the command; `forms` runs them
-    candidates  selects the sources among all members and backups, for scripts
     recovery    the steps
     arguments   checks a request's paths, and completes the new member's settings
     source      the base class of `directory`, `archive` and `snapshot`, which collect facts and load data

@@ -41,12 +41,6 @@ def describe_member(member: TargetMember) -> tuple[Facts | None, dict[str, Any]]
         return data.facts, describe_data(data, source, copies, in_use=own == layout)
 
 
-def describe_source(source: DirectorySource, lock_timeout_s: float) -> dict[str, Any]:
-    """Return the description of the only source of a dry run."""
-    copies = read_copies(source.layout, lock_timeout_s)
-    return describe_data(summarize(source), source, copies, in_use=source.in_use)
-
-
 def _open(layout: Layout, member: TargetMember, stack: ExitStack) -> DirectorySource:
     if is_bbolt(layout.backend):
         raise CommandError("it is a data directory of etcd")

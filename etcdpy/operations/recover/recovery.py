@@ -44,13 +44,12 @@ from etcdpy.operations.recover.decision import (
     is_superseded,
     last_shared_request,
 )
-from etcdpy.operations.recover.describing import describe_source
-from etcdpy.operations.recover.description import DescriptionSource, is_description
+from etcdpy.operations.recover.description import DescriptionSource, describe_data, is_description
 from etcdpy.operations.recover.directory import DirectorySource
 from etcdpy.operations.recover.exchange import find_own_data
 from etcdpy.operations.recover.losses import Result, count_left_out, describe_left_out, describe_losses
 from etcdpy.operations.recover.old_members import check_stopped
-from etcdpy.operations.recover.replaced import OldData, Replaced, read_copy, summarize
+from etcdpy.operations.recover.replaced import OldData, Replaced, read_copies, read_copy, summarize
 from etcdpy.operations.recover.report import Choice, NewMember, RecoveryReport
 from etcdpy.operations.recover.requests import Build, Replace
 from etcdpy.operations.recover.scope import Scope
@@ -82,6 +81,9 @@ class Recovery:
         self._request = request
         self._layout = request.member.layout
         self._lock_timeout_s = request.member.lock_timeout_s
+        self._other_members = request.other_members if isinstance(request, Replace) else ()
+        self._checks_peers = isinstance(request, Replace) and request.checks_peers
+        self._may_drop_login = isinstance(request, Replace) and request.may_drop_login
         self._report = report
         self._sources: dict[str, Source] = {}
         self._directories: list[DirectorySource] = []
@@ -126,12 +128,12 @@ class Recovery:
         is_settled = decision.code is Code.REQUESTED or decision.base is not None
         if isinstance(source, DirectorySource) and source.needs_salvage and not is_settled:
             # Only the salvage itself shows whether it loses data.
-            with _loaded_for_trial(source, self._request) as loaded:
+            with self._loaded_for_trial(source) as loaded:
                 self._check_losses(source, loaded)
         login = self._find_login(self._find_scope(None), self._report_omissions(source, decision))
         # A script sets the other members aside after its dry run, so the refusal has to come now.
         if login and decision.base is None and not isinstance(source, DescriptionSource):
-            with _loaded_for_trial(source, self._request) as loaded:
+            with self._loaded_for_trial(source) as loaded:
                 self._check_auth(loaded.data, login)
         if isinstance(source, DescriptionSource) and source.data is not None:
             self._report.show_other_member(source.member_name or f"{source.facts.member_id:x}")
@@ -145,7 +147,9 @@ class Recovery:
         if len(self._sources) == len(self._directories) == 1 and self._report.is_json:
             (directory,) = self._directories
             self._verify(directory)
-            self._report.add_description(describe_source(directory, self._lock_timeout_s))
+            copies = read_copies(directory.layout, self._lock_timeout_s)
+            description = describe_data(summarize(directory), directory, copies, in_use=directory.in_use)
+            self._report.add_description(description)
 
     def build(self, staging: Layout, details: IO[str]) -> NewMember:
         """Write the new member, and describe its data in `details`. Raises CommandError."""
@@ -267,10 +271,18 @@ class Recovery:
             )
             return self._archives[-1]
 
+    @contextmanager
+    def _loaded_for_trial(self, source: Source) -> Iterator[Loaded]:
+        with (
+            errors_of(source.facts.name),
+            tempfile.TemporaryDirectory() as path,
+            source.load(Path(path), self._request) as loaded,
+        ):
+            yield loaded
+
     def _find_login(self, scope: Scope | None, left_out: Mapping[str, int | None]) -> str:
         """Return the name of replaced data that has a login which the result may lack, or ""."""
-        may_drop_login = isinstance(self._request, Replace) and self._request.may_drop_login
-        if scope is None or self._replaced is None or may_drop_login:
+        if scope is None or self._replaced is None or self._may_drop_login:
             return ""
         logins = (old.facts for old in (*self._replaced.latest, *scope.replaced) if old.facts.has_login)
         # A result that has all writes of some data can lack its login only after a later `auth disable`.
@@ -380,14 +392,6 @@ class Recovery:
     def _members_data(self) -> list[MemberSource]:
         """The sources that are directories or their descriptions."""
         return [*self._directories, *self._descriptions]
-
-    @property
-    def _other_members(self) -> tuple[str, ...]:
-        return self._request.other_members if isinstance(self._request, Replace) else ()
-
-    @property
-    def _checks_peers(self) -> bool:
-        return isinstance(self._request, Replace) and self._request.checks_peers
 
     @property
     def _replaced_source(self) -> DirectorySource | None:
@@ -641,16 +645,6 @@ def _merged(windows: Sequence[range]) -> list[range]:
         else:
             merged.append(window)
     return merged
-
-
-@contextmanager
-def _loaded_for_trial(source: Source, request: Build) -> Iterator[Loaded]:
-    with (
-        errors_of(source.facts.name),
-        tempfile.TemporaryDirectory() as path,
-        source.load(Path(path), request) as loaded,
-    ):
-        yield loaded
 
 
 @contextmanager
