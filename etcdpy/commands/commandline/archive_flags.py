@@ -27,6 +27,9 @@ def read_time(options: Options, name: str) -> int:
 def read_access(options: Options, retry_s: float | None = None) -> ArchiveAccess:
     """Return `--identity` and `--retry-timeout`. A command without the latter passes `retry_s`."""
     files = options.texts("identity") if "identity" in options.given else ()
+    values = {word.rpartition("=")[2] for word in options.argv}
+    if "-" in files and (others := values & {"/dev/stdin", "/dev/fd/0"}):
+        raise CommandError(f"--identity=- cannot share standard input with {min(others)}", EXIT_BAD_ARGUMENTS)
     return ArchiveAccess(files, options.seconds("retry-timeout") if retry_s is None else retry_s)
 
 

@@ -352,6 +352,8 @@ def read_credentials(
     if given is None and options.values.get("from-snapshot") == "-":
         text = "--from-snapshot=- cannot ask for a password; set ETCDCTL_PASSWORD"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
+    if given is None and "identity" in options.given and "-" in options.texts("identity"):
+        raise CommandError("--identity=- cannot ask for a password; set ETCDCTL_PASSWORD", EXIT_BAD_ARGUMENTS)
     return name, read_password("Password: ") if given is None else given
 
 

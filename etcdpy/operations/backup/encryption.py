@@ -44,8 +44,12 @@ class Identities:
         """Read identity files in the format of `age-keygen`."""
         identities = cls()
         for path in paths:
-            identities._keys += _parse_identities(_read_identity_file(path), f"the identity file {path}")
+            identities.add(_read_identity_file(path), f"the identity file {path}")
         return identities
+
+    def add(self, text: str, source: str) -> None:
+        """Add the keys in a text. Errors name `source` as its origin."""
+        self._keys += _parse_identities(text, source)
 
     def __bool__(self) -> bool:
         return bool(self._keys)

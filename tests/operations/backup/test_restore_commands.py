@@ -1,5 +1,6 @@
 """`etcdpyutl backup list`, `verify`, `restore` and `export` on intact, damaged and ambiguous archives."""
 
+import io
 import itertools
 import json
 import os
@@ -443,6 +444,32 @@ def test_an_encrypted_archive_needs_its_key(recording, points, tmp_path):
     assert "only digests could be checked" in refused("verify", url)
     backup_json("restore", url, "--data-dir=data", "--identity=wrong", "--identity=key")
     assert content_of("data") == points["end"].content
+
+
+def pipe(monkeypatch, text):
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(text.encode())))
+
+
+def test_the_key_on_standard_input_opens_every_archive(recording, points, tmp_path, monkeypatch):
+    key, recipient = generate_identity()
+    urls = [recording.write(tmp_path / name, recipients=Recipients([recipient])) for name in "ab"]
+    pipe(monkeypatch, key)
+    backup_json("restore", urls[0], "--data-dir=data", "--identity=-")
+    assert content_of("data") == points["end"].content
+    pipe(monkeypatch, key)
+    done = run_utl("recover", *urls, f"--choose={urls[1]}", "--dry-run", "--identity=-")
+    assert done.code == 0, done.errors
+
+
+def test_unusable_standard_input_is_refused(url, monkeypatch):
+    restore = ("restore", url, "--data-dir=data", "--identity=-")
+    for text, error in (("", "standard input contains no key"), ("#" * (2 << 20), "too long")):
+        pipe(monkeypatch, text)
+        assert error in refused(*restore, code=128)
+    done = run_utl("recover", "/dev/stdin", url, "--dry-run", "--identity=-")
+    assert "cannot share standard input with /dev/stdin" in done.errors
+    monkeypatch.setattr("sys.stdin", None)
+    assert "needs a pipe or a file" in refused(*restore, code=128)
 
 
 @pytest.mark.parametrize(
