@@ -55,7 +55,8 @@ class ArchiveSource(Source):
         self._notes: list[Row] = []
         self._final_members: ClusterState | None = None
         self.choice = TimelineChoice(self._catalog, self._moment, directories, rejected, scratch_dir)
-        # Beside another choice, the archive only gives revisions and members. It needs no base and no key.
+        # If the operator has chosen another source, only the archive's revisions and members matter. It may
+        # then lack a base snapshot, and its private key is not required.
         may_be_chosen = request.sources.may_choose(name)
         timelines = self._catalog.timelines
         if not may_be_chosen and timelines and all(timeline.is_empty for timeline in timelines):
@@ -64,7 +65,8 @@ class ArchiveSource(Source):
             timeline = self.choice.choose(request.sources.timeline_id, replaced)
         self._timeline = timeline
         if request.cluster.bump is not None and request.cluster.bump < REVISION_MARGIN // 2:
-            # An overlapping segment may end later. The default margin covers that.
+            # Segments can overlap, so an earlier one may have a higher revision than the last. The default
+            # bump exceeds that difference. A small one may not, so scan all segments.
             for timeline_catalog in self._catalog.timelines:
                 timeline_catalog.log.scan()
         damage = ""
@@ -75,7 +77,8 @@ class ArchiveSource(Source):
         except NotRestorableError as error:
             damage = str(next(iter(timeline.problems.values()), error)).partition("\n")[0]
         end = timeline.newest()
-        # The new member compares this with the archive. Unlike `facts`, it exists without any file.
+        # The new member compares this with the archive. `facts.revision` cannot serve, because it is None
+        # for a timeline without data.
         self.timeline_revision = timeline.highest_revision()
         self.facts = Facts(
             name,
@@ -94,7 +97,7 @@ class ArchiveSource(Source):
         return self._catalog.timelines
 
     def later_histories(self) -> list[History]:
-        """Return those of the timelines after this one. The recovery ends their clusters too."""
+        """Return the histories of the later timelines, whose clusters the recovery replaces too."""
         later = self.timelines[self.timelines.index(self._timeline) + 1 :]
         starts = [timeline.timeline for timeline in later if not timeline.is_empty]
         return [History(start.cluster_id, start.history_id) for start in starts]
@@ -102,8 +105,8 @@ class ArchiveSource(Source):
     def identified(self, directories: Sequence[Facts]) -> Facts:
         """Return the facts with the history id and the last members, as far as they are known.
 
-        The choice does without both. It trusts the terms of logs with one history id, and a forced timeline
-        has the same terms for other entries.
+        `facts` omits both, because `decide` assumes that logs with one history id have equal entries for
+        equal terms. That is false for a timeline that began with `--force-new-cluster`.
         """
         facts = self.facts
         related = (
@@ -150,7 +153,8 @@ class ArchiveSource(Source):
                     break
                 first = max(index, segment.first_index)
                 last = min(max(log.scan().reach(segment.end).index, first), window.stop - 1)
-                # The restore reports these, if it needs that file. An old file may have an earlier key.
+                # Skip a segment that is damaged, or encrypted for an older key. A restore that needs it
+                # reports the error.
                 with suppress(DamagedError, WrongKeyError):
                     for _, entries in log.entries(first - 1, last):
                         found.update({entry.index: Fingerprint.of(entry) for entry in entries})
@@ -169,7 +173,7 @@ class ArchiveSource(Source):
         return replace(self.facts, unbroken_from=unbroken_from, is_verified=True)
 
     def read_members(self, scratch_dir: Path | None) -> OldMembers:
-        """Include those of later timelines, whose clusters this recovery ends too."""
+        """Return the members of this timeline and of later ones, whose clusters are replaced too."""
         members = OldMembers()
         timelines = self._catalog.timelines
         for timeline in timelines[timelines.index(self._timeline) :]:
@@ -232,7 +236,7 @@ class ArchiveSource(Source):
         return False
 
     def _named_entries(self) -> dict[int, Fingerprint]:
-        """Return the entries that the metadata describes. No segment may contain them."""
+        """Return the entries that the metadata describes. They may be missing from the segments."""
         timeline = self._timeline
         start = self._timeline.timeline
         points = [(start.start_index, start.start_term, start.anchor)]

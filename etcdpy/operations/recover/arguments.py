@@ -60,7 +60,7 @@ def find_other_members(names: Sequence[str], member: TargetMember) -> list[Layou
 
 
 def check_is_data_directory(layout: Layout, is_new_disk: bool) -> None:
-    """Raise CommandError for a path that is probably mistyped. The member's real data would stay in use."""
+    """Raise CommandError for a probably mistyped path, which would leave the member's real data in use."""
     path = layout.data_dir
     if is_new_disk or is_set_aside(layout) or earlier_copies(layout):
         return
@@ -74,7 +74,7 @@ def check_is_data_directory(layout: Layout, is_new_disk: bool) -> None:
 
 
 def without_empty(names: Sequence[str]) -> list[str]:
-    """Leave out the members that were set aside without data. An interrupted run may have done that."""
+    """Return the names without the empty members that were set aside, for example by an interrupted run."""
 
     def is_empty(name: str) -> bool:
         layout = _member_at(Path(name))

@@ -40,7 +40,8 @@ def continued(
             assert backend.consistent_index == log.facts.last_index, f"ended at {backend.consistent_index}"
             with backend.view() as view:
                 has_history = view.entries(Bucket.LINKS) > 0
-            # The new member keeps no history. If it were copied, the new file could exceed the quota again.
+            # Copying the old revisions could make the new database exceed its quota, and the new member does
+            # not serve them. So compact first.
             if has_history and store.revision > store.compact_revision:
                 store.compact(store.revision)
                 replayer.finish()

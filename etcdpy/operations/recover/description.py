@@ -31,7 +31,7 @@ _SETS: Final = ("members", "continued_by")
 
 
 def is_description(name: str) -> bool:
-    """Return whether a source is a file with JSON. A pipe can be read only once, so it is a snapshot."""
+    """Return whether a source is a JSON file. Peeking would consume a pipe, so that counts as a snapshot."""
     if not is_file(Path(name)):
         return False
     with Path(name).open("rb") as file:
@@ -87,7 +87,8 @@ class DescriptionSource(MemberSource):
         self._old_members = data.members
         self.record = data.record
         self.has_written = data.has_written
-        # The timeline stands in for the requests of a log. Without a log, the directory would not show them.
+        # A description has only the end of the log, so it may share no request with an archive. The timeline
+        # then shows that both are related. A member without a log gets no such credit.
         archived_in = self.place.timeline_id if self.place is not None and self._terms else ""
         self.facts = replace(data.facts, is_described=True, archived_in=archived_in)
 
@@ -185,7 +186,7 @@ def _encode_data(data: OldData, *, has_entries: bool) -> dict[str, Any]:
 def _decode_data(content: Mapping[str, Any], name: str, in_use: bool = False) -> OldData:
     known = {field.name for field in fields(Facts)}  # another release may have more fields, or fewer
     values: dict[str, Any] = {field: value for field, value in content["facts"].items() if field in known}
-    values.setdefault("has_login", True)  # 0.11.0 does not tell, and a wrong "no" would open the cluster
+    values.setdefault("has_login", True)  # 0.11.0 omits it, and False could drop the authentication
     values |= {field: frozenset(values[field]) for field in _SETS}
     entries = {index: Fingerprint(*entry) for index, *entry in values["entries"]}
     facts = replace(Facts(**values), name=name, kind=SourceKind.DIRECTORY, entries=entries)

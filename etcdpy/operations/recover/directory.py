@@ -83,7 +83,7 @@ class DirectorySource(MemberSource):
 
     Attributes:
         members: the members of its cluster, as far as the log shows them.
-        own_record: that of its own member, if the log or the database has it.
+        own_record: the membership record of its own member, if the log or the database has it.
         needs_salvage: whether a salvage has to read it, because it is damaged, torn or not verified.
     """
 
@@ -113,7 +113,8 @@ class DirectorySource(MemberSource):
         notes = read_notes(layout.wal_dir, cluster_id)
         self.record = None if notes is None else notes.record
         if self.record is not None and not tail.snapshot_index:
-            # A member that joins gets the record before the data. Until then, it vouches for no old write.
+            # A joining member receives the recovery's record before the snapshot with the data. Until that
+            # arrives, the member lacks the writes of the logs that the record lists.
             self.record = replace(self.record, logs=())
         self.is_restored = is_present(layout.wal_dir / ORIGIN_NAME)
         self.own_record = next((member for member in tail.members if member.id == member_id), None)
@@ -144,7 +145,8 @@ class DirectorySource(MemberSource):
         if _may_hide_force(tail, head):
             damage = facts.damage or "the log has lost its end, which may have removed members"
             facts = replace(facts, damage=damage, is_end_unknown=True)
-        # The raft snapshot of a restore is in the bootstrap term. Any later one may hide writes.
+        # An entry without content stands for a Raft snapshot. A restore creates one in the bootstrap term.
+        # One in a later term may include writes that the log no longer has.
         self.has_written = any(
             entry.write_id or (not entry.content and entry.term > BOOTSTRAP_TERM)
             for entry in entries.values()
@@ -191,7 +193,7 @@ class DirectorySource(MemberSource):
         return replace(self.facts, damage=damage, unbroken_from=unbroken_from, is_verified=True)
 
     def read_terms(self) -> list[tuple[int, int]]:
-        """Return the first index of each term that the log still has, and that term. Nothing if in doubt."""
+        """Return the first index and the number of each term in the log, or nothing if they are uncertain."""
         if self._is_log_complete:
             with suppress(wal.WalError, DecodeError):
                 return member_log.read_terms(self.layout)
@@ -212,7 +214,8 @@ class DirectorySource(MemberSource):
                 salvaging = salvaged_data(self.layout, scratch_dir, cluster.root_password_file, cluster.bump)
                 salvaged, data = stack.enter_context(salvaging)
                 losses = salvaged.report.summarize_losses()
-                # A start accepts an end that a crash has torn, and `--allow-missing-log` accepts no log.
+                # A last record that a crash has torn is no loss, because a normal start drops it too. A
+                # missing log gets here only if the operator has accepted it with `--allow-missing-log`.
                 is_accepted = self._is_log_complete or not wal.exists(self.layout.wal_dir)
                 if salvaged.report.is_end_unknown and not is_accepted:
                     losses.append("any writes that the log has lost at its end")

@@ -20,7 +20,7 @@ lazy from etcdpy.raft.messages import Entry
 # so two logs that share one also share all earlier entries.
 COMPARED_ENTRIES: Final = 1000
 _KEY_WRITES: Final = ("put", "delete_range", "txn")
-# The new cluster makes these anew.
+# These requests do not count as writes, because the new cluster issues its own.
 _CLUSTER_NOTES: Final = ("cluster_member_attr_set", "cluster_version_set")
 
 

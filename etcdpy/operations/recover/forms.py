@@ -28,7 +28,8 @@ from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
 lazy from etcdpy.operations.recover.exchange import Exchange
 lazy from etcdpy.server.startup.bootstrap import Layout
 
-# The result lists lost keys, so it waits among the staged files for the run that finishes the exchange.
+# The report lists lost keys, so it must survive a crash. It is stored with the staged files, and the run that
+# finishes the exchange prints it.
 _RESULT_NAME: Final = "result"
 
 
@@ -106,7 +107,7 @@ def _change_in_place(request: Replace | Finish | SetAside | GoBack, report: Reco
 
 
 def _check_paths(request: Replace | Finish | SetAside | GoBack) -> None:
-    """Raise CommandError for a wrong path now, because locking a member creates its directory."""
+    """Raise CommandError for a wrong path. Call this before locking a member, which creates its directory."""
     member = request.member
     if isinstance(request, Finish):
         raise _nothing_to_finish(member.layout)
@@ -166,7 +167,10 @@ def _go_back(request: GoBack, members: Sequence[StoppedMember], report: Recovery
 
 
 def _build_in_place(request: Replace, members: Sequence[StoppedMember], report: RecoveryReport) -> None:
-    """Build the member, and set the others aside before it gets its data. So no crash leaves two clusters."""
+    """Build the new member, and exchange it for the first one.
+
+    The other members are set aside before the exchange. Otherwise a crash could leave two startable clusters.
+    """
     target, *others = members
     exchange = target.exchange
     kept_name = exchange.new_kept_name()

@@ -15,7 +15,7 @@ class Result(NamedTuple):
     """What a recovery builds.
 
     Attributes:
-        record: that of the chosen source, if an earlier recovery has built it.
+        record: the note of the earlier recovery that has built the chosen source, if any.
         listed: the names of the sources.
         has_moment: whether it ends before the end of the chosen archive.
     """
@@ -32,7 +32,8 @@ def count_left_out(result: Result, other: Facts) -> int | None:
     chosen, record, decision, listed, has_moment = result
     if not other.has_data:
         return 0
-    # A salvage or an earlier moment lacks writes although its log has their entries.
+    # A salvage, or a restore to an earlier point, can lack writes that are in its log. Comparing the logs
+    # would then give too low a count.
     if has_moment or (chosen.damage and decision.base is None):
         return None
     if other.name == chosen.name:
@@ -50,7 +51,8 @@ def _is_older(snapshot: Facts, chosen: Facts, record: Record | None) -> bool:
     if chosen.kind is SourceKind.DIRECTORY and not belong_together(chosen, snapshot):
         revision = record.revision if record is not None and snapshot.members <= record.member_ids else 0
         return 0 <= revision - snapshot.revision_max < REVISION_MARGIN // 2
-    # Two restores of one snapshot can begin close to each other. But each write needs an entry.
+    # A higher revision can also come from another restore of the same data. Each write needs a log entry, so
+    # the revision must not be further ahead than the log.
     return 0 <= chosen.revision_max - snapshot.revision_max <= max(chosen.last_index - snapshot.committed, 0)
 
 
@@ -60,7 +62,8 @@ def _count_missing(chosen: Facts, other: Facts) -> int | None:
         return None
     if not belong_together(chosen, other):
         writes = other.writes_after(0)
-        # More revisions than entries come from a restore, whose writes the log does not show.
+        # If there are more revisions than logged writes, the data began with a restore, and the count is
+        # unknown.
         return writes if other.revision is not None and other.revision_max <= writes + 1 else None
     if covers(chosen, other):
         return None if is_ahead else 0

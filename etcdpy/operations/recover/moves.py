@@ -65,7 +65,7 @@ class StoppedMember:
         keys = count_keys(self.layout.backend)
         kept_name = self.exchange.new_kept_name()
         if current is not None or not files.is_set_aside(self.layout):
-            # The mark comes first, so that no crash leaves an empty member without it.
+            # An empty member without the mark could bootstrap a new cluster. So write it first.
             tail = LogTail(UNKNOWN_HISTORY) if current is None else current.facts.tail
             source_logs = (
                 current.record.logs if current and current.record and not current.has_written else ()
@@ -80,7 +80,8 @@ class StoppedMember:
         """Put back the copy that has a name or a cluster id, and remove its fence.
 
         Args:
-            announce: receives the data that this displaces, before a crash could leave it unmentioned.
+            announce: is called with the data that will be set aside. That happens before the move, so the
+                operator learns of it even if the command crashes.
         """
         holdings = self.read_holdings()
         current = holdings.current
@@ -100,7 +101,7 @@ class StoppedMember:
         return Moved(holdings.copies[name].facts, self._places_of(kept_name))
 
     def note_resume_command(self, command: str) -> None:
-        """Store what the member names if it cannot start, or remove that for an empty text."""
+        """Store the command that the member prints if it refuses to start. An empty text removes it."""
         path = self.layout.data_dir / RESUME_NAME
         if command:
             wal.replace_file(wal.RealFiles(), path, command.encode(errors="replace"))
@@ -135,7 +136,7 @@ def stopped_members(layouts: Sequence[Layout], request: Request) -> Iterator[lis
 
 @contextmanager
 def naming_resume_command(members: Sequence[StoppedMember], command: str) -> Iterator[None]:
-    """Store the command that resumes the block, until it has succeeded. A refused start prints it."""
+    """Keep `command` in each directory until the block succeeds. A member that cannot start prints it."""
     for member in members:
         member.note_resume_command(command)
     try:

@@ -169,7 +169,8 @@ class Recovery:
                 scope = self._find_scope(staging.data_dir)
                 left_out = self._report_omissions(source, decision)
                 has_auth = self._check_auth(data, self._find_login(scope, left_out))
-                # A snapshot names no timeline. If it replaces other data, it needs no note.
+                # The source note says that the source's cluster may still be running, as in a drill. A
+                # snapshot that replaces other data needs no note, because it names no timeline.
                 is_snapshot = source in self._snapshots
                 if not (scope and scope.replaced) or (
                     source.facts.name in scope.copied_names and not is_snapshot

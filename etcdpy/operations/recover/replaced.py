@@ -1,6 +1,7 @@
 """Reads the data that `--in-place` replaces, and its earlier copies.
 
-Clients have seen their revisions, so both count even if the operator takes no key from them.
+Clients may have seen the revisions of that data. So the new revision has to exceed them, even if the data is
+not a source.
 """
 
 import sys
@@ -128,7 +129,7 @@ class Replaced:
     def own_data(self, chosen: Facts) -> list[Facts]:
         """Return the data that the new member takes the place of.
 
-        A member without data was set aside, by the command or by hand. Then that is among its copies.
+        If the member has no data, the command or the operator has set it aside, and it is among the copies.
         """
         if self.current is not None and self._is_in_use:
             return [self.current.facts if self.source is None else self.source.facts]

@@ -47,7 +47,7 @@ class NewMember:
     Attributes:
         wal_dir: empty unless its start needs that flag.
         client_url: empty if it is unknown.
-        fenced: the ids that it lists as removed; None for a copy, and if its record only reports.
+        fenced: the ids of the old members that it fences. None if it fences no cluster.
     """
 
     data_dir: str

@@ -18,7 +18,7 @@ SNAPSHOT = "snapshot"
 
 @dataclass(frozen=True, slots=True)
 class TargetMember:
-    """The member that a request is about, and the rules for opening the directory of any member.
+    """The member that a request is about, and the settings for opening its and other members' directories.
 
     Attributes:
         data_dir: may be empty in a dry run.
@@ -47,9 +47,9 @@ class Caller:
     Attributes:
         digest: identifies the command line. A run that finishes an interrupted one with the same digest has
             nothing more to do.
-        rerun: the words that repeat the command for real, before and after the place for further flags.
+        rerun: the command line without `--dry-run`, split at the place where flags can be added.
         script: the command of the calling script, which is printed in place of `rerun`; or empty.
-        resume_command: what a member that cannot start tells the operator to run; or empty.
+        resume_command: the command that a member prints if an interrupted run keeps it from starting.
     """
 
     is_json: bool
@@ -59,7 +59,7 @@ class Caller:
     resume_command: str
 
     def command_with(self, *flags: str) -> str:
-        """Return the command with more flags. It keeps all sources, so its revision exceeds theirs."""
+        """Return the command with more flags. It keeps all sources, as their revisions still count."""
         if self.script:
             return f"{self.resume_command or self.script} {SHELL.command(flags)}"
         before, after = self.rerun
@@ -130,7 +130,7 @@ class Describe(Request):
 
 @dataclass(frozen=True, slots=True)
 class Build(Request):
-    """Build a member in a new directory. A dry run only reports the choice of the source."""
+    """Build a member in a new directory. A dry run only reports which source would be chosen."""
 
     sources: Sources
     cluster: NewCluster

@@ -36,7 +36,7 @@ lazy from etcdpy.operations.recover.directory import DirectorySource
 lazy from etcdpy.operations.recover.requests import Build
 lazy from etcdpy.server.member.state import State
 
-# The log that continues a snapshot must have written this many of its newest records.
+# How many of a snapshot's newest records are compared with a log, to prove that the log continues it.
 _COMPARED_RECORDS: Final = 10
 
 
@@ -83,7 +83,7 @@ class SnapshotSource(Source):
         """Return whether this is the state at an entry of a damaged directory's log.
 
         Clusters that were bootstrapped with the same flags have the same ids, and can have the same terms.
-        So the entries before it must also explain the newest values.
+        So the log's entries before the snapshot's index must also match the snapshot's newest values.
         """
         log = directory.facts
         index = self._position.index

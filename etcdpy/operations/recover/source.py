@@ -83,7 +83,7 @@ class MemberSource(Source):
 
     Attributes:
         place: the timeline of the continuous backup that it has last used.
-        record: that of the recovery which has begun its cluster.
+        record: the note of the recovery that has created its cluster, if any.
         is_fenced: whether its member has met a cluster that replaces its own.
         is_restored: whether a restore may have raised its revision.
         has_written: whether a client may have written since its cluster began.

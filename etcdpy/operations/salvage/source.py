@@ -36,7 +36,7 @@ _REPORT_MEMORY_BYTES: Final = 1 << 20
 def salvaged_data(
     source: Layout, scratch_dir: Path, root_password_file: str, bump: int | None
 ) -> Iterator[tuple[Rebuilt, MemberData]]:
-    """Yield what is intact in a data directory. If its last revision is lost, the caller needs a `bump`."""
+    """Yield what is intact in a data directory. Refuse if its last revision is lost and `bump` is None."""
     root_hash = read_root_password(root_password_file)
     with (
         _scratch_database(scratch_dir / "scratch.db") as scratch,
