@@ -245,7 +245,15 @@ RECOVER_FORMS = (
     ),
     Form(
         f"Undo a recovery:\n  {NAME} recover --data-dir {{member's dir}} --in-place --go-back {{cluster id}}",
-        (*_STOPPED_MEMBER, "in-place", "go-back", "other-member", "skip-peer-check", "resume-command"),
+        (
+            *_STOPPED_MEMBER,
+            "in-place",
+            "go-back",
+            "other-member",
+            "skip-peer-check",
+            "resume-command",
+            "script",
+        ),
     ),
     Form(
         f"Describe a member's data:\n  {NAME} recover --data-dir {{member's dir}} --dry-run -w json",
