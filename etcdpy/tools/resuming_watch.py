@@ -16,14 +16,14 @@ BACKLOG_BYTES_MAX: Final = 8 << 20
 
 
 class ResumingWatch(WatchStream):
-    """Watches on their own stream, which queues the server's responses for a command. It must be closed.
+    """Runs watches on one stream, and queues the server's responses for a command. It must be closed.
 
     The end of one watch ends all of them.
 
     Args:
         is_raw: the command prints or copies the responses. `--max-recv-bytes` then applies, and the server's
             cancellation is a response instead of an error.
-        resumes: False if a broken stream is an error, because the caller draws conclusions from silence.
+        resumes: False makes a broken stream an error, for a caller that takes silence to mean no more events.
     """
 
     def __init__(
@@ -131,6 +131,6 @@ class ResumingWatch(WatchStream):
 
     def _queue(self, response: pb.WatchResponse) -> None:
         self._backlog.append(response)
-        # `ByteSize` encodes its message, and etcd's responses can have many megabytes.
+        # `ByteSize` builds an encoded copy, and a response can have many megabytes. So measure its parts.
         self._backlog_bytes += response.header.ByteSize() + sum(event.ByteSize() for event in response.events)
         self._changed.notify()

@@ -1,4 +1,4 @@
-"""Keeps a Compose cluster on the volumes that its clone has used.
+"""Keeps a Compose cluster on the volumes that its clone, a checkout of this repository, has used before.
 
 Compose names volumes after the project, which is the directory or the application that includes the cluster.
 So a clone can get new, empty volumes, and two clones can get the same. The clone's `.volumes` has:
@@ -26,14 +26,14 @@ from etcdpy.foundation.volume_marks import CLONE_MARK
 
 VOLUMES_OF: Final = "ETCDPY_VOLUMES_OF"
 MEMORY: Final = Path("/clone")
-# The name of a project has no dot.
+# These names have a dot, so that they cannot be mistaken for the file of a project.
 ID_FILE: Final = "clone.id"
 NEW_FILE: Final = "clone.new"
 
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """What a clone remembers. `last_project` is empty if none of its members has noted one."""
+    """The content of the clone's `.volumes`. `last_project` is empty if no project is recorded there."""
 
     ids: list[str]
     last_project: str
@@ -69,10 +69,10 @@ def claim_volume(
     is_check: bool = False,
     has_running_peer: Callable[[], bool] = lambda: False,
 ) -> None:
-    """Raise ConfigError unless the volume is this clone's. Then note that on both, except in a check."""
+    """Raise ConfigError unless the volume is this clone's. Unless `is_check`, record its use in both."""
     project = environment.get(VOLUMES_OF)
     try:
-        if not project or not is_directory(MEMORY):  # the user's own Compose file
+        if not project or not is_directory(MEMORY):  # another Compose file than ours sets up neither
             return
         memory = Memory.read(MEMORY)
         marks = _read_ids(volume / CLONE_MARK)
@@ -94,7 +94,7 @@ def claim_volume(
 
 
 def install_archive(archive: Path) -> None:
-    """Create an archive's directory at its first use. If it is missing later, its disk is not mounted."""
+    """Create an archive's directory, but only once: if it is missing later, its disk is not mounted."""
     note = MEMORY / f"archive.{zlib.crc32(bytes(archive)):08x}"
     try:
         if is_directory(MEMORY) and not is_present(note):
@@ -129,7 +129,7 @@ def _read_ids(path: Path) -> list[str]:
 
 def _write(path: Path, text: str) -> None:
     """Replace a file atomically. It gets the owner of its directory, who may have to edit it."""
-    # The members write at the same time, and their user could have left a link with a fixed name.
+    # Use a random name: members write concurrently, and root must not follow a link planted at a known name.
     temporary = path.with_name(f"{path.name}.{os.urandom(4).hex()}")
     try:
         with temporary.open("x") as file:

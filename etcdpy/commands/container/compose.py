@@ -44,7 +44,10 @@ PR_SET_DUMPABLE: Final = 4
 
 
 def take_shell_password(environment: MutableMapping[str, str]) -> None:
-    """Use the root password of Compose's shell if `.env` has none. Its prefix tells empty from unset."""
+    """Use the root password from the shell that ran Compose, if `.env` has none.
+
+    Compose passes it with the prefix `set:`, so that an empty password differs from an unset variable.
+    """
     if marked := environment.pop(SHELL_PASSWORD, ""):
         environment.setdefault(PASSWORD, marked.removeprefix("set:"))
 
@@ -95,7 +98,8 @@ class ComposeMember:
             return {}
         # A member whose own port has no TLS yet needs the files to dial the others.
         flags = {"peer-cert-file": PEER_PAIR, "peer-key-file": PEER_PAIR, "peer-trusted-ca-file": CA}
-        if self.peer_scheme == "https":  # the CA may also sign certificates of clients
+        # The CA may also sign clients' certificates, so require the peers' common name.
+        if self.peer_scheme == "https":
             flags |= {"peer-client-cert-auth": "true", "peer-cert-allowed-cn": PEER_NAME}
         return flags
 
@@ -111,7 +115,7 @@ class ComposeMember:
         return any(self._environment.get(name) for name in names)
 
     def drop_join_password(self, environment: MutableMapping[str, str]) -> list[str]:
-        """Remove a second password of root, which would win even if it is outdated. Return warnings."""
+        """Remove the join password, which would override root's even if it is outdated. Return warnings."""
         if not self._is_set(PASSWORD, PASSWORD_FILE) or self._is_set("ETCD_JOIN_USER"):
             return []
         return [
@@ -132,7 +136,8 @@ class ComposeMember:
             has_running_peer=lambda: bool(legacy.ask_peers(self.name, self.members)),
         )
         is_strict = self._is_check or self.peer_scheme == "https"
-        if is_strict and not variables:  # with one of them, `judge_start` decides
+        # If an auth variable is set, the server's own check at its start decides.
+        if is_strict and not variables:
             _check_protected(config, self._environment.get(PUBLISH_IP, ""))
         config.follows_root_password = True
         if password and self.peer_scheme == "http" and not self._is_check:
@@ -174,7 +179,7 @@ def _check_protected(config: Config, address: str) -> None:
 
 
 def _become_member_user(config: Config) -> None:
-    """Hand over the member's files, and change the user. Root owns those of a restore, and of 0.9.0."""
+    """Give the member's files to its user, and switch to it. Root owns them after a restore or 0.9.0."""
     failures: dict[str, OSError] = {}
     for path in _own_files(config):
         try:
@@ -189,7 +194,8 @@ def _become_member_user(config: Config) -> None:
     os.setgroups([])
     os.setgid(MEMBER_USER)
     os.setuid(MEMBER_USER)
-    c_library().prctl(PR_SET_DUMPABLE, 1, 0, 0, 0)  # otherwise root keeps the files in /proc/self
+    # Without this, /proc/self stays owned by root after the change of user.
+    c_library().prctl(PR_SET_DUMPABLE, 1, 0, 0, 0)
     os.environ["HOME"] = "/"
 
 

@@ -1,9 +1,10 @@
-"""Starts a Compose member on the data of 0.9.0, which had two clusters.
+"""Starts a Compose member on the data of 0.9.0, which offered a plain cluster and a secure (TLS) one.
 
 - The plain one has `http` peer URLs, until `container_convert` has changed them.
 - The secure one has volumes with a prefix. The outdated volumes of a plain one may exist beside them.
 
-Compose recreates all containers before any of them can refuse, so the plain one must start unconverted.
+An upgrade recreates all containers at once, so refusing to start would stop the whole cluster. A plain
+cluster must therefore start without its conversion.
 """
 
 import asyncio
@@ -106,7 +107,7 @@ def mark_secure_volumes(folder: Path, environment: Mapping[str, str]) -> None:
 def check_volume(config: Config, environment: Mapping[str, str]) -> None:
     """Raise ConfigError if `.env` has lost the line that selects the secure volumes.
 
-    A plain cluster that has run after the secure one was chosen on purpose.
+    If the plain cluster has run more recently than the secure one, the user chose it, and it may start.
     """
     mark = Path(MOUNT, SECURE_MARK)
     if environment.get(VOLUME_PREFIX) or not is_present(mark):

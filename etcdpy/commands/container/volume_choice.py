@@ -12,7 +12,7 @@ lazy from etcdpy.storage import bolt
 OWN = Path("/var/lib/etcd")
 BITNAMI = Path("/bitnami/etcd")
 MOUNTS = Path("/proc/self/mounts")
-# How the names begin of a member, and of what an unfinished restore by the manual or by `restore.sh` leaves.
+# Name prefixes of the entries that hold data: a member's directory, or the remains of an unfinished restore.
 DATA_PREFIXES = ("member", "recovered", "restored", "salvaged")
 
 
@@ -24,7 +24,7 @@ def default_data_directory() -> tuple[Path, list[str]]:
     """Return the directory, and a warning if Bitnami's is present but not used.
 
     Raises:
-        NeedsImport, OSError: a guess could start the member beside its data.
+        NeedsImport, OSError: instead of a guess, which could start an empty member although data exists.
     """
     if not is_directory(BITNAMI.parent):
         return OWN, []

@@ -271,7 +271,8 @@ def _read_variables(options: Options) -> dict[str, Value]:
             try:
                 values[flag.name] = flag.parse(text)
             except ValueError as error:
-                # etcdctl uses the default instead, which can be another cluster, or a connection without TLS.
+                # etcdctl ignores an invalid variable, and its default can be another cluster or no TLS. So
+                # refuse it.
                 if flag.name not in flags.OUTPUT_NAMES:
                     raise ValueError(f"{variable}: {error}") from None
                 log_line("warn", "ignored invalid value", environment_variable=variable, error=str(error))
@@ -314,7 +315,7 @@ def read_endpoints(options: Options) -> tuple[str, ...]:
     except Unavailable as error:
         raise CommandError(error.text, EXIT_ERROR) from error
     if not (found or "endpoints" in options.given or os.environ.get(variable_name("endpoints"), "").strip()):
-        # etcdctl goes on with the default endpoint, which is another cluster.
+        # etcdctl would go on with the default endpoint, which can be another cluster.
         raise CommandError(f"{domain} has no SRV record for TLS, which --insecure-discovery=false demands")
     return found or options.texts("endpoints")
 

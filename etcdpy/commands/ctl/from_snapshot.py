@@ -46,7 +46,10 @@ def snapshot_path(options: Options) -> Path:
 
 @contextmanager
 def reading_snapshot(options: Options, *, needs_all_writes: bool = False) -> Iterator[Snapshot]:
-    """Check the snapshot, and keep it open. Raises CommandError. See `open_backup` for the argument."""
+    """Check the snapshot, and keep it open. Raises CommandError.
+
+    With `needs_all_writes`, refuse a member's database if that member's log may have later writes.
+    """
     if not HAS_UNIX_FEATURES:
         raise CommandError(needs_unix("--from-snapshot"))
     path = snapshot_path(options)

@@ -79,4 +79,4 @@ def _count_members(client: CommandClient, endpoint: str) -> int:
     except EtcdError as error:
         if "not supported for learner" not in error.text:
             raise
-        return 2  # a learner and at least one voter
+        return 2  # a learner refuses to list members; the cluster has it and at least one voter

@@ -15,7 +15,7 @@ RIGHTS_NAMES: Final = {rights: name for name, rights in RIGHTS.items()}
 
 
 class Keys(NamedTuple):
-    """The range of a permission, as the API has it."""
+    """The key range of a permission: the API's fields `key` and `range_end`."""
 
     key: bytes
     end: bytes = b""
@@ -69,7 +69,7 @@ class Change(NamedTuple):
 
 @dataclass(slots=True)
 class Accounts:
-    """The permissions of each role, and the roles of each user. The role root has no permissions here."""
+    """The permissions of each role, and the roles of each user. Those of the role root are left empty."""
 
     roles: dict[str, dict[Keys, int]] = field(default_factory=dict)
     users: dict[str, frozenset[str]] = field(default_factory=dict)

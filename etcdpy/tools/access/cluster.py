@@ -25,11 +25,11 @@ type Request = tuple[rpcs.UnaryRpc[Any, Any], Any]
 
 # Maximum number of reads if other clients keep changing the accounts.
 ATTEMPTS_MAX: Final = 3
-# Each read goes through Raft, and concurrent ones share a flush.
+# Each read of an account goes through the Raft log. Concurrent reads share one fsync, so they are faster.
 CONCURRENT_READS: Final = 32
-# Each login costs the member a password hash.
+# The member computes a slow password hash for each login, so only a few run at once.
 CONCURRENT_LOGINS: Final = 4
-# Smaller requests are not probed, because etcd logs each probe as a failed request.
+# `find_oversized_change` sends no test request below this size, because etcd logs each one as a failure.
 PROBED_BYTES_MIN: Final = 512
 # A member adds a password's hash to the request before it checks the size.
 _HASH_BYTES: Final = 96
@@ -75,7 +75,8 @@ def read_accounts(client: ClusterClient) -> Reading:
         except EtcdError as error:
             if error.text == TEXT_UNREADABLE:  # etcd sends the bytes of any name
                 raise CommandError(_NOT_UTF8) from None
-            if status is None or is_current(client, status):  # else an account was deleted meanwhile
+            # Otherwise a concurrent deletion caused the error, so read again.
+            if status is None or is_current(client, status):
                 raise
         else:
             if is_current(client, status):
@@ -105,7 +106,8 @@ def _read(client: ClusterClient, status: pb.AuthStatusResponse) -> Reading:
             for role, permissions in zip(roles, pool.map(get_role, roles), strict=True):
                 reading.add_role(role, permissions)
     except FailedPrecondition:
-        if "\ufffd" in "".join([*users, *roles]):  # etcdpy lists a replacement, and finds no such account
+        # Etcdpy lists a name that is not UTF-8 with U+FFFD in it, and no account has that name.
+        if "\ufffd" in "".join([*users, *roles]):
             raise CommandError(_NOT_UTF8) from None
         raise
     return reading
@@ -145,7 +147,7 @@ def find_other_passwords(client: ClusterClient, passwords: Mapping[str, str | No
 
 
 def find_callers(settings: Settings, reading: Reading) -> set[str]:
-    """Return the users that may be running this command. With a bare token, that is each administrator."""
+    """Return the users that may be running this command: all administrators, if the login names none."""
     name = settings.user
     chain = settings.tls.load().cert if settings.tls else None
     if name is None and not settings.token and isinstance(chain, bytes):
@@ -190,7 +192,7 @@ def find_oversized_change(
     size = max(sizes, default=0)
     if size < PROBED_BYTES_MIN:
         return None
-    # Reading a role goes through Raft too, so it has the same limit.
+    # Test the size with a harmless read of a role. It goes through Raft, so it has the size limit of a write.
     probe = pb.AuthRoleGetRequest(role="-" * size)
     probe.role = "-" * (2 * size - probe.ByteSize())
     try:
@@ -198,7 +200,8 @@ def find_oversized_change(
     except EtcdError as error:
         if exceeds_limit(error):
             return changes[sizes.index(size)]
-        if not isinstance(error, FailedPrecondition):  # there is no such role
+        # FailedPrecondition only means that the probed role does not exist.
+        if not isinstance(error, FailedPrecondition):
             raise
     return None
 

@@ -55,7 +55,8 @@ class AccessFile:
         self._path = path
         self._prunes = prunes
         self._allows_no_password = allows_no_password
-        # The preview and the requests repeat a name for each of its permissions or roles.
+        # The preview and the requests repeat a name for each of its grants, so a small file could fill the
+        # memory.
         self._names = SizeLimit("the names of all grants", FILE_BYTES_MAX)
         with file_errors(path):
             text = decode_source(read_source(path))
@@ -100,7 +101,7 @@ class AccessFile:
             read = self._read_role if section == "roles" else self._read_user
             for name, value in self._entries(start, section):
                 read(name, value)
-        next(self._tokens, None)  # raises an error for whatever follows the map
+        next(self._tokens, None)  # the tokenizer raises an error if text follows the map
         if self._prunes and missing:
             raise FileError(None, f"the field {min(missing)} is missing, so --prune would delete all of them")
 
@@ -166,7 +167,7 @@ class AccessFile:
         for token, value in map_entries(self._tokens):
             name = _name(token)
             if known and name not in known:
-                # Without its space, `password: secret` is one name.
+                # YAML reads `password:secret` as one name. Cut it at the colon, so the error shows no secret.
                 shown = quote_name("".join(name.partition(":")[:2]).encode())
                 raise FileError(token.line, f"unknown field {shown}; expected {expected}")
             if name in seen:
@@ -203,7 +204,7 @@ def _read_password(field: str, text: str, folder: str) -> str:
 
 
 def _text(what: str, token: Token) -> str:
-    # A value that a template has not filled in must not become the prefix of all keys.
+    # An unfilled template leaves a null. Read as an empty prefix, it would grant access to all keys.
     if token.kind is not TokenKind.TEXT or is_null(token):
         raise FileError(token.line, f"{what} needs text; put it in quotes if it is empty or special in YAML")
     return token_bytes(token).decode()

@@ -2,7 +2,8 @@
 
 A change is safe if it takes no right from a user that has it in the target, and gives none that the user
 lacks there. Granting before revoking achieves the first. For the second, a grant sometimes has to wait: a
-user that leaves a role must not get the role's new permission, nor one that joins it the old.
+user that leaves a role must not get the role's new permissions, and a user that joins a role must not get the
+permissions that the role is losing.
 """
 
 from collections import defaultdict
@@ -106,7 +107,7 @@ class _Stage:
 
 
 class _Rehearsal:
-    """Makes changes in a copy of the accounts, beginning with the creations.
+    """Tries the changes on a copy of the accounts, to find a safe order. The creations come first.
 
     Attributes:
         stages: the grants to roles and to users, and the withdrawals from users and from roles.
@@ -130,7 +131,7 @@ class _Rehearsal:
         self._has = Rights(self._state, borders)
         self._should_have = Rights(target, borders)
         self._shrinking = {change.role for change in withdrawals if change.keys}
-        # The users that have each role at some time, and the reverse.
+        # The users of each role, and the roles of each user, before or after the changes.
         self._holders: dict[str, set[str]] = defaultdict(set)
         self._roles: dict[str, set[str]] = defaultdict(set)
         for user, roles in chain(current.users.items(), target.users.items()):
@@ -152,7 +153,7 @@ class _Rehearsal:
             stage.pending[name] = [change for change in changes if change in unsafe]
             if not unsafe:
                 del stage.pending[name]
-            if not is_grant:  # the next role may have relied on this one
+            if not is_grant:  # the next role's check must see that these rights are gone
                 self._forget(safe)
         stage.due.clear()
         users = self._forget(self.done[count:])
@@ -196,7 +197,8 @@ class _Rehearsal:
                 needed |= self._should_have.of_user(user).once & ~self._has.of_user(user).twice
             for keys, rights in self._state.roles[role].items():
                 needed &= ~self._has.of_permission(keys, rights & self._target.roles[role].get(keys, 0))
-        # Where several withdrawals cover a needed right, the last one has to wait.
+        # Several withdrawals can cover the same needed right. Only the last of them removes it, so only that
+        # one is unsafe.
         taken = [needed and self._bits(withdrawal) & needed for withdrawal in withdrawals]
         later = list(accumulate(reversed(taken[1:]), or_, initial=0))
         unsafe = set()

@@ -10,7 +10,7 @@ from etcdpy.client.keys import UNBOUNDED
 from etcdpy.state.auth import ROOT
 from etcdpy.tools.access.accounts import ALL_KEYS, READ, WRITE, Accounts, Keys
 
-# Each integer can have as many bits as all accounts have borders, so keeping all would take quadratic memory.
+# Maximum entries per cache. Each entry has two bits per border, so caching all would take quadratic memory.
 CACHED_MAX: Final = 4096
 
 
@@ -29,7 +29,7 @@ def number_borders(*all_accounts: Accounts) -> dict[bytes, int]:
 
 
 class Rights:
-    """The rights in some accounts. After a change of those, remove what it has changed from the caches."""
+    """Computes and caches rights. A caller that changes the accounts must drop the outdated cache entries."""
 
     def __init__(self, accounts: Accounts, borders: dict[bytes, int]) -> None:
         self.cached_roles: dict[str, int] = {}

@@ -65,8 +65,9 @@ def find_oversized_change(history: History, plan: Plan, limits: Limits) -> Chang
     change = plan.largest_pending()
     if change is None or change.size <= limits.size:
         return None
-    # Pad a deletion to the size of the real transaction, so that a value just below the limit is accepted.
-    # A comparison of revisions ignores `value` and uses 0. Padding a key would need another permission.
+    # The real transaction must not be sent, so pad a deletion that never runs to exactly the same size. The
+    # padding goes into the comparison's `value`, which a comparison of revisions ignores. A padded key would
+    # be another key, for which the user may lack the permission.
     probe = pb.TxnRequest(compare=[_never(change.key)], success=[_deletion(change.key)])
     # Each probe copies its padding several times, so smaller ones find a huge value with little memory.
     size = 2 * BYTES_MAX
@@ -97,7 +98,8 @@ def find_forbidden_write(history: History, plan: Plan, limits: Limits) -> Change
         return True
 
     first, last = plan.pending_bounds()
-    # One range is quicker, but covers other keys too. Its refusal would set off an alert in an audit log.
+    # One probe of the whole range is quicker, but it also covers keys outside the plan. A restricted user may
+    # be refused for those, which would set off an alert in an audit log.
     if not may_be_restricted(history.client.settings) and may_write(
         [Change(0, first, WriteKind.DELETE, 0, 0, b"")], b"" if first == last else last + b"\0"
     ):

@@ -33,7 +33,7 @@ OVERTAKEN_S: Final = 0.3
 # A watch on a frozen member is silent until keepalive closes its connection, and then it resumes. To leave
 # time for that, a watch counts as stalled only after at least this long.
 SILENCE_S_MIN: Final = 30.0
-# The limits of `_needs_fragments`.
+# The watch uses fragments if the changes of at least the first size add up to more than the second.
 SMALL_CHANGE_BYTES: Final = 1024
 LARGE_CHANGES_BYTES_MAX: Final = 64 << 20
 
@@ -138,7 +138,8 @@ class PlanWatch:
                 left_s = max(started, self._last_event_at) + silence_s - time.monotonic()
                 if left_s <= 0:
                     raise DeadlineExceeded("the watch has stalled", Code.DEADLINE_EXCEEDED)
-                self.lock.wait(min(left_s, PROGRESS_INTERVAL_S))  # on Windows, signals wait for its end
+                # Wait in short steps, because Ctrl-C cannot interrupt a wait on Windows.
+                self.lock.wait(min(left_s, PROGRESS_INTERVAL_S))
 
     def catch_up(self) -> None:
         """Wait until all writes up to the current revision are recorded (best effort). Raises EtcdError.

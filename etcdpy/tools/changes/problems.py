@@ -22,7 +22,7 @@ _PAGE_BYTES: Final = 4096
 
 
 class Problem(NamedTuple):
-    """An objection to a plan. Scripts read `kind`."""
+    """A reason to refuse a plan. `kind` is a stable name for scripts, and `text` is for people."""
 
     kind: str
     text: str
@@ -67,7 +67,8 @@ def _stored_bytes(size: int) -> int:
 
 def _read_status(client: ClusterClient) -> pb.StatusResponse:
     """Return a member's status, or only its alarms. Some etcd releases restrict Status to root."""
-    # A user who may write the keys must not need the permission for these requests too.
+    # Ignore errors: a user who may write the keys must not be stopped for lacking the right to read the
+    # status.
     with suppress(EtcdError):
         return client.try_call(rpcs.STATUS, pb.StatusRequest())
     with suppress(EtcdError):

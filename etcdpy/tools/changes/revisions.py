@@ -28,7 +28,7 @@ class Span:
 
     @property
     def before(self) -> int:
-        """The revision with the old values. Revision 1 is the empty store, and 0 would mean the newest."""
+        """The revision before the span. It is at least 1, because a read at 0 would return the newest."""
         return max(self.first - 1, 1)
 
 
@@ -62,7 +62,7 @@ class RunRevisions:
 
 
 def revisions_text(own: AbstractSet[int], watched: AbstractSet[int], baseline: int = 0) -> str:
-    """Spell a run's `own` revisions. `watched` has those of all reported writes to the watched keys.
+    """Format a run's `own` revisions as spans. `watched` has the revisions of all writes to the watched keys.
 
     The undo of `cp` recognizes a copy by the value that its source had before the first span. The source can
     change between the `baseline` and the first write, so that span reaches back towards the baseline.
@@ -71,6 +71,7 @@ def revisions_text(own: AbstractSet[int], watched: AbstractSet[int], baseline: i
     if baseline and groups:
         first = groups[0][0]
         groups[0].insert(0, max([baseline, *(revision for revision in watched if revision < first)]) + 1)
-    # A watch that has failed may have missed other clients' writes, so no span leads to a later revision.
+    # If the watch failed, it may have missed other clients' writes between our later revisions. A span could
+    # include such a write, so list these revisions one by one.
     groups += [[revision] for revision in sorted(own - watched)]
     return ",".join(f"{group[0]}-{group[-1]}" if group[0] < group[-1] else str(group[0]) for group in groups)

@@ -86,7 +86,10 @@ class PlanWriter:
         return 0
 
     def conclude(self) -> Attempt | None:
-        """Complete `revisions`, and return a transaction that may still commit. Needs the watch's lock."""
+        """Add lost transactions that were applied to `revisions`. Return one that may still commit, if any.
+
+        The caller must hold the watch's lock.
+        """
         undecided = None
         for attempt in self._watch.attempts:
             if revision := attempt.find_revision():
@@ -110,7 +113,7 @@ class PlanWriter:
         return changes
 
     def _record_conflict(self, attempt: Attempt, changes: Sequence[Change], response: pb.TxnResponse) -> None:
-        """Return when the plan knows of a write that has made the transaction's comparisons fail."""
+        """Wait until the watch reports the write that has made the transaction's comparisons fail."""
         self._watch.wait_for(lambda: attempt.first_writes)
 
     def _handle_error(self, error: EtcdError, attempt: Attempt, changes: Sequence[Change]) -> None:

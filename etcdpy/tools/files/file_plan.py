@@ -17,7 +17,7 @@ class FileTarget:
     """The state that `apply` brings about.
 
     Attributes:
-        file: its names follow the prefix.
+        file: the parsed file. Each key is `prefix` followed by one of its names.
         prunes: whether keys that the file lacks are deleted.
         only_creates: whether keys that exist keep their values.
     """
@@ -36,7 +36,7 @@ class FileTarget:
         return not is_hidden and name not in self.file.skipped
 
     def is_removed(self, key: bytes) -> bool:
-        """Return whether a tree contradicts a key that it lacks.
+        """Return whether a nested file implies the deletion of a key for which it has no value.
 
         It does if it sets the key or a folder above it to nothing, or if the key belongs to an item of a list
         that is now shorter, or has become a single value.

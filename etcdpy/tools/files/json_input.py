@@ -42,7 +42,7 @@ def json_tokens(
 
 
 class _Scanner:
-    """A recursive descent parser. It is lazy, so its consumer limits the depth."""
+    """A recursive descent parser. It has no depth limit: it yields tokens, and the caller stops reading."""
 
     def __init__(self, text: str, allows_lists: bool, allows_null: bool, space: re.Pattern[str]) -> None:
         self.line = 1

@@ -9,7 +9,7 @@ from etcdpy.foundation.text_input import FileError, line_at
 from etcdpy.foundation.yaml_events import DEPTH_PROBLEM, LEVELS_MAX
 from etcdpy.tools.files.tokens import Token, TokenKind
 
-# Without the optional ends, each quote in a string that is not closed would start another search.
+# The closing quotes are optional. Otherwise an unclosed string would be rescanned from each quote in it.
 _STRING_OR_COMMENT: Final = re.compile(
     r'''"""(?>[^"\\]++|\\[\s\S]|"(?!""))*+"{0,5}|"(?>[^"\\\n]++|\\.)*+"?|'''
     r"""'''(?>[^']++|'(?!''))*+'{0,5}|'[^'\n]*+'?|#.*"""

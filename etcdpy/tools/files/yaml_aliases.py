@@ -97,7 +97,7 @@ class _Expander:
                 names.add(name.text)
                 yield from self.expand(name)
                 yield from self.expand(value)
-                # After a merge, nothing shows whether an entry was written in braces.
+                # Check this now: once the entry is merged into another map, its braces are no longer known.
                 if opening.has_braces and value.kind is TokenKind.NOTHING:
                     raise FileError(name.line, _NAME_WITHOUT_VALUE)
             elif merged:

@@ -10,7 +10,7 @@ from etcdpy.foundation.text_input import FileError, line_at
 from etcdpy.foundation.yaml_events import YamlError, read_events
 from etcdpy.tools.files.tokens import LIST_PROBLEM, Token, TokenKind
 
-# With only the limit for the whole input, a few lines could take several hundred MiB before they are refused.
+# Maximum text that aliases may repeat. Without it, a few lines could take several hundred MiB.
 REPEATED_MIB_MAX: Final = 48
 # YAML forbids most of these. The parser would read U+0085, U+2028 and U+2029 as line breaks, which editors do
 # not show, and U+FEFF is left over where files were concatenated.

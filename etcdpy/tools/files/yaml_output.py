@@ -86,7 +86,7 @@ def _one_line(text: str) -> str:
 
 
 def _block(text: str) -> str:
-    # Without the number, YAML takes the first line's whitespace for indentation.
+    # If the text begins with whitespace, YAML would take that for indentation. So state the indentation.
     indentation = "2" if text.lstrip("\n")[0] in " \t" else ""
     ending = "+" if text.endswith("\n\n") else "" if text.endswith("\n") else "-"
     lines = (_INDENT + line if line else "" for line in text.removesuffix("\n").split("\n"))

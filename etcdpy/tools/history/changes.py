@@ -58,7 +58,7 @@ class Findings:
         timeline: the id of the archive's timeline, if one was read.
         notes: sentences about the source, for the user.
         revert_command: the command that undoes the newest revision, if one can.
-        command: the same with `--to-rev`, which only the JSON has.
+        command: an equivalent command that uses `--to-rev`. Only the JSON output has it.
         undelete_command: replaces both after the deletion of a Kubernetes object.
     """
 

@@ -28,9 +28,10 @@ from etcdpy.tools.resuming_watch import RETRY_SECONDS
 # The number of revisions in the first search, and its growth from one search to the next.
 FIRST_REVISIONS: Final = 256
 GROWTH: Final = 16
-# The number of keys for each watch of deletions. It is prime, so that a sample of periodic writes is spread.
+# The number of keys per watch of deletions. The borders between the watches are sampled at this interval. It
+# is prime, so that writes in a regular pattern do not put all borders into one part of the range.
 PART_KEYS: Final = 9973
-# A compaction or a broken stream restarts the search.
+# Maximum number of searches. A compaction or a broken stream restarts the search.
 ATTEMPTS_MAX: Final = 10
 # Default timeout for reads that visit all selected keys.
 LONG_READ_S: Final = 60.0
@@ -107,7 +108,7 @@ class ClusterChanges:
         return list(map(self._add_previous, changes.rows()))
 
     def _add_previous(self, change: Change) -> Change:
-        """Read the value before a row. A watch with `prev_kv` would also send those of all other changes."""
+        """Add the key's previous value to a row. A watch with `prev_kv` would fetch it for every event."""
         if not self.with_diffs or change.count > 1:
             return change
         found = self._long_reads.pair(change.key, change.revision - 1)
@@ -166,7 +167,8 @@ class ClusterChanges:
     def _watch_request(
         self, start: bytes, end: bytes, after: int, dropped: pb.WatchCreateRequest.FilterType
     ) -> pb.WatchCreateRequest:
-        # etcd sends at most 1,000 revisions at once, so the fragments of a single key have few events.
+        # Fragments with many events are slow in etcd, so only the watch of a single key uses them. It gets at
+        # most 1,000 events at once, because etcd sends no more revisions than that.
         return pb.WatchCreateRequest(
             key=start, range_end=end, start_revision=after + 1, fragment=not end, filters=[dropped]
         )

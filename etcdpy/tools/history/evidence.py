@@ -2,7 +2,7 @@
 
 The cluster id is not enough: a cluster that is restored or bootstrapped again with the same flags gets the
 same id, but its revisions refer to different writes. So `operations.past` compares the Raft index too,
-and this module the keys.
+and this module compares the keys.
 
 That includes keys outside the selection. If the user may not read those, the audit log has a refusal, and the
 command continues.

@@ -18,7 +18,7 @@ lazy from etcdpy.tools.client import ClusterClient
 
 # Maximum keys per page. This bounds the response size when large values follow small ones.
 PAGE_KEYS_MAX: Final = 64
-# The same for pages without values.
+# Maximum keys per page if only the keys are read, without their values.
 PAGE_NAMES_MAX: Final = 1024
 
 
@@ -100,7 +100,7 @@ class History[Client: ClusterClient = ClusterClient]:
         return self.selection.read(read, page_keys_max or (PAGE_NAMES_MAX if keys_only else 0))
 
     def pair(self, key: bytes, revision: int) -> KeyValue | None:
-        """Return any one key at a revision, or with 0, its current version."""
+        """Return a key, selected or not, as it was at a revision. Revision 0 means the current one."""
         found = self._range(pb.RangeRequest(key=key, revision=revision)).kvs
         return found[0] if found else None
 

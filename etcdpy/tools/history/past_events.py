@@ -35,7 +35,7 @@ class PastEvents:
     """Reads past events from the cluster.
 
     Attributes:
-        is_confirmed: no read has ended merely because the server was silent.
+        is_confirmed: False once a read has ended on silence alone, so that events may be missing.
     """
 
     def __init__(self, history: History) -> None:

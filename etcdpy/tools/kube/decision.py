@@ -40,7 +40,7 @@ class Live:
 
 
 class Omission(NamedTuple):
-    """Why an object is left out. Scripts read `reason`. A failure makes the exit code 1."""
+    """Why an object is left out. `reason` is a stable name for scripts. A failure makes the exit code 1."""
 
     subject: KubeObject
     reason: str
@@ -64,7 +64,7 @@ class Decision:
 def decide(
     root: KubeObject | None, members: Sequence[KubeObject], live: Live, *, allows_unreadable: bool = False
 ) -> Decision:
-    """Decide about `members`, which include the root that the user has named. A span has no root."""
+    """Decide which `members` to create. `root` is the one that the user named; None with `--revisions`."""
     rules = _Rules(root, members, live, allows_unreadable)
     omitted = rules.find_omissions()
     if root is not None and root.place in omitted:
@@ -109,7 +109,7 @@ class _Rules:
             if found := self._check(member):
                 omitted[member.place] = found
             elif self._is_created(member.place):
-                # The objects of a span come from different moments, so two can have had the same address.
+                # `--revisions` restores objects from different moments, so two can have had the same address.
                 self._addresses.update(dict.fromkeys(_addresses(member), member.place))
         count = -1
         while count < len(omitted):  # an omission spreads to contents and dependents
@@ -144,7 +144,8 @@ class _Rules:
         if claim and claim not in self._live_handles and subject.detail("policy") in _RECLAIMING:
             text = "Kubernetes would reclaim the deleted volume and its disk; undelete its claim first"
             return Omission(subject, "volume-deleted", text)
-        if _is_reclaimed(subject):  # a CSI provisioner looks only at the phase, and it is not stopped
+        # A CSI provisioner keeps running during an undelete, and deletes the disk of a Released volume.
+        if _is_reclaimed(subject):
             text = (
                 "the volume was Released, so its provisioner would delete the disk. "
                 "For its Bound version, pass the revision of its claim's deletion as --deleted-at"
@@ -153,7 +154,9 @@ class _Rules:
         return None
 
     def _check_key(self, subject: KubeObject) -> Omission | None:
-        # Each resource has its own list of keys, so other resources count only if this one has no values.
+        # The API server can only decrypt with keys that are still configured, and those can differ by
+        # resource. So look for a live value of this resource with the same key, or of any resource if this
+        # one has no values.
         if subject.encryption_key in self._live.encryption_keys.get(subject.place.resource, self._any_keys):
             return None
         text = (
@@ -238,7 +241,7 @@ def _check_name(subject: KubeObject, current: KubeObject) -> Omission | None:
 
 
 def _check_unnamed(subject: KubeObject) -> Omission | None:
-    """Leave out what returns only if the user names it."""
+    """Leave out pods, unfinished Jobs and volumes. They are restored only if the user names them."""
     resource = subject.place.resource
     advice = "would run again; undelete it by name if it should"
     if resource == kinds.PODS:
@@ -251,7 +254,10 @@ def _check_unnamed(subject: KubeObject) -> Omission | None:
 
 
 def _check_volume_of(claim: KubeObject, live: Live) -> Omission | None:
-    """Name a volume that will not bind. Its claim still returns, or a StatefulSet would make an empty one."""
+    """Report a claim's volume if it is gone or taken.
+
+    The claim is still restored, because a StatefulSet would otherwise create an empty one.
+    """
     if not (name := claim.detail("volume")):
         return None
     place = Place(kinds.VOLUMES, "", name)

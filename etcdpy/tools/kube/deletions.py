@@ -63,13 +63,13 @@ class Group:
     others: list[KubeObject] = field(default_factory=list)
 
     def concerns(self, namespace: str) -> bool:
-        """Return whether `-n` selects this row. An empty name selects all."""
+        """Return whether the group has an object in this namespace. An empty name matches all groups."""
         return not namespace or any(
             gone.place.home == namespace for gone in (self.cause.subject, *self.others)
         )
 
     def is_hidden_cluster_row(self, namespace: str) -> bool:
-        """Return whether `-n` hides this row, although it belongs to no other namespace."""
+        """Return whether the cause is cluster-scoped, and a filter for this namespace hides the group."""
         return not (self.cause.subject.place.home or self.concerns(namespace))
 
 
@@ -79,7 +79,7 @@ def read_step(
     read_previous: Callable[[], KeyValue],
     read: Callable[[Place, KeyValue], KubeObject] = read_object,
 ) -> Step | None:
-    """Return the step that a write is, if any. A deletion has version 0, and a creation version 1."""
+    """Return a Step if a write marks or deletes the object. Version 0 is a deletion, and 1 a creation."""
     is_put = written.version > 0
     if is_put and (written.version == 1 or not read(place, written).is_terminating):
         return None
@@ -110,7 +110,7 @@ def find_deletions(place: Place, versions: Iterable[KeyValue]) -> list[Deletion]
 
 
 def choose_deletion(deletions: Sequence[Deletion], current: KubeObject | None) -> Deletion | None:
-    """Return the newest deletion of one name. If an object is back, return its own, to finish that run."""
+    """Return the newest deletion, or that of `current` if an earlier undelete has restored that object."""
     own = [deletion for deletion in deletions if current is not None and deletion.subject.is_same(current)]
     return next(iter(own or deletions), None)
 
@@ -157,7 +157,7 @@ def _find_cause(deletion: Deletion, index: Mapping[Hashable, Sequence[Deletion]]
     claims = subject.find("claim_uid") if subject.detail("policy") == "Delete" else []
     for link in (*holders(subject.place), *(owner.uid for owner in subject.owners), *claims):
         for cause in index.get(link, ()):
-            # What was created after the end belongs to a restored or new object of that name.
+            # An object created after the cause had ended belongs to a restored or new object of that name.
             if cause.began <= deletion.revision and (
                 not cause.ended or subject.create_revision <= cause.ended
             ):

@@ -19,8 +19,8 @@ PODS: Final = "pods"
 JOBS: Final = "jobs"
 LEASES: Final = "leases"
 
-# By API group. Short names follow a colon, and a star marks a kind without namespaces.
-# The contents of a namespace are found by their keys, so they need no entry.
+# The built-in kinds by API group. Short names follow a colon, and a star marks a cluster-scoped kind. A kind
+# that is missing here is still restored with its namespace, whose contents are found by their keys.
 _BUILT_IN: Final = {
     "": """ConfigMap:cm Endpoints:ep Event:ev LimitRange:limits *Namespace:ns *Node:no *PersistentVolume:pv
         PersistentVolumeClaim:pvc Pod:po PodTemplate ReplicationController:rc ResourceQuota:quota Secret
@@ -88,7 +88,7 @@ def _built_in(group: str, entry: str) -> ObjectKind:
     return ObjectKind(name, group, _RESOURCES.get(plural, plural), not entry.startswith("*"), words)
 
 
-# By resource.
+# The built-in kinds by resource.
 BUILT_IN: Final = {
     kind.resource: kind
     for kind in (_built_in(group, entry) for group, entries in _BUILT_IN.items() for entry in entries.split())

@@ -84,7 +84,7 @@ class Layout:
 
 
 def guess_layouts(key: bytes) -> Iterator[tuple[Layout, Place]]:
-    """Yield each reading of a key as that of a built-in or custom object, the most likely first."""
+    """Yield each way to split a key into a prefix and an object's name, the most likely first."""
     prefixes = {key.rsplit(b"/", segments)[0] + b"/" for segments in (2, 3, 4) if key.startswith(b"/")}
     for prefix in sorted(
         prefixes, key=lambda candidate: (candidate != DEFAULT_PREFIX, candidate == b"/", len(candidate))

@@ -15,7 +15,7 @@ from etcdpy.tools.kube.objects import KubeObject, encryption_key, helm_record, r
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.tools.client import ClusterClient
 
-# A compaction restarts the scan.
+# Maximum number of times that a compaction may restart the scan.
 RESTARTS_MAX: Final = 5
 
 
@@ -56,7 +56,10 @@ class Registry[Client: ClusterClient = ClusterClient]:
         ]
 
     def scan(self, members: Sequence[KubeObject], encrypted: Collection[Place]) -> tuple[int, Live]:
-        """Return the current revision, and the facts at it about the members and `Past.encrypted`."""
+        """Return the current revision, and the live state that decides whether `members` can be restored.
+
+        Those of the `encrypted` objects that no longer exist are listed in the result's `lost_encrypted`.
+        """
         names: set[str] = set()
         for member in members:
             names.update(member.find("volume", "claim_name"), (owner.name for owner in member.owners))

@@ -135,7 +135,7 @@ class KubeObject:
 
 
 def read_object(place: Place, pair: KeyValue) -> KubeObject:
-    """Return the object in any value."""
+    """Decode a stored object. An encrypted or malformed value gives an object without a uid."""
     value = pair.value
     read_error = ""
     if not (key_name := encryption_key(value)):
@@ -164,7 +164,7 @@ def unreadable_text(subjects: Sequence[KubeObject]) -> str:
 
 
 def recognize(pair: KeyValue) -> tuple[Layout, KubeObject] | None:
-    """Return the object under an unknown prefix, or None unless both key and value are Kubernetes'."""
+    """Guess a key's prefix and decode its object. Return None unless key and value look like Kubernetes'."""
     if not pair.value.startswith((b"k8s", b"{", CBOR_MAGIC, FRAME_MAGIC)):
         return None
     for layout, place in guess_layouts(pair.key):

@@ -16,7 +16,7 @@ class PendingDeletions:
     """The objects that are terminating, or that will follow their namespace, CRD or owners.
 
     Attributes:
-        unreadable: the objects that an answer has depended on, and that may hide a deletion.
+        unreadable: the examined objects that cannot be decoded. Their deletion marks may have been missed.
     """
 
     def __init__(self, registry: Registry) -> None:

@@ -22,7 +22,7 @@ class Remedy(NamedTuple):
 
 
 class Refusal(Exception):
-    """The named object still exists, so that at best another command helps."""
+    """The named object still exists, so it cannot be undeleted. `remedies` has other commands to try."""
 
     def __init__(self, text: str, remedies: Iterable[Remedy]) -> None:
         super().__init__(text)
@@ -40,7 +40,8 @@ def helm_remedies(kept: Sequence[KubeObject], live: Mapping[Place, KubeObject]) 
         if record := helm_record(subject.place):
             name, number = record
             records = releases[subject.place.namespace, name]
-            # An undelete writes the records in another order than Helm did, so the old version says more.
+            # Helm's order of writes is needed below, and an undelete changes it. So keep the version from
+            # before the deletion, unless the live record differs from it.
             old = records.get(number)
             if old is None or not subject.uid or (old.uid, old.details) != (subject.uid, subject.details):
                 records[number] = subject
@@ -95,6 +96,6 @@ def _was_deployed(record: KubeObject, newest: KubeObject) -> bool:
 
 
 def _written_at(record: KubeObject) -> tuple[float, int]:
-    """Return a key that orders Helm's writes. Its label has only seconds, but survives a migration."""
+    """Return a sort key for Helm's writes: its time label, which survives a migration, then the revision."""
     seconds = record.detail("release_modified_at")
     return float(seconds) if seconds.isdecimal() else 0, record.mod_revision

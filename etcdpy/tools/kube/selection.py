@@ -33,7 +33,7 @@ def is_bookkeeping(subject: KubeObject) -> bool:
 
 
 def why_never_restored(subject: KubeObject) -> str:
-    """Return why an object is left out in silence, or ""."""
+    """Return why an object is skipped without a warning, or "" if it can be restored."""
     if is_bookkeeping(subject):
         return "Events, leased keys and the API server's allocations are not restored"
     if subject.is_terminating:
@@ -65,7 +65,7 @@ def owner_handles(subject: KubeObject) -> list[Hashable]:
 
 
 def holders(place: Place) -> list[Place]:
-    """Return the objects whose deletion takes this one along without an owner reference."""
+    """Return the objects whose deletion also deletes this one, although they are not its owners."""
     service = [place._replace(resource=kinds.SERVICES)] if place.resource == kinds.ENDPOINTS else []
     return [*place.containers, *service]
 
@@ -80,9 +80,9 @@ def select(root: KubeObject, objects: Iterable[KubeObject]) -> list[KubeObject]:
 def select_rows(
     rows: Sequence[tuple[Place, int]], versions: Iterable[Version]
 ) -> tuple[dict[Place, Version], list[tuple[Place, int]]]:
-    """Select each root at its own moment, with its contents and all dependents. The oldest row comes first.
+    """Select the contents and dependents of several roots. `rows` has (root, revision), oldest first.
 
-    A name can return only once, so its first version is chosen. The second result has the names under which
+    A name is restored only once, in its first version. The second result has the names under which
     a later row had another object, each with the moment of that row.
     """
     roots: dict[Place, list[Version]] = {place: [] for place, _ in rows}
@@ -124,7 +124,7 @@ def order(objects: Sequence[KubeObject]) -> list[KubeObject]:
             dependents[uid].append(subject)
     placed = [subject for subject in objects if not unplaced_owners[subject.place]]
     depths = {subject.place: 0 for subject in placed}
-    for parent in placed:  # the list grows
+    for parent in placed:  # a breadth-first search: the loop appends to `placed`
         for subject in dependents.pop(parent.uid, ()):
             unplaced_owners[subject.place].remove(parent.uid)
             if not unplaced_owners[subject.place]:
@@ -147,6 +147,6 @@ def needs_stop(members: Sequence[KubeObject], *, may_have_more: bool = False) ->
     """
     first = members[0]
     is_watched = first.place.resource in (kinds.NAMESPACES, kinds.CLAIMS, kinds.VOLUMES)
-    # Plain data hardly ever owns anything.
+    # Secrets and ConfigMaps hardly ever own other objects.
     may_own = may_have_more and first.place.resource not in (kinds.SECRETS, "configmaps")
     return len(members) > 1 or bool(first.owners) or is_watched or may_own

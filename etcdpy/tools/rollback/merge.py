@@ -29,8 +29,9 @@ def merge_key(
     new = content(after)
     if old == new:
         return
-    # A key with a lease is never written. `add` reports it as leased if one of the two versions that it gets
-    # has a lease. So it must not get one that is back already, and must get a leased `now` in any other case.
+    # A key with a lease is never written: `plan.add` reports it as leased if either version passed has a
+    # lease. A key that already has its old state should not be reported so, and is skipped if it had a lease.
+    # Any other key that has a lease now must be reported, so `now` is passed for it.
     if content(now) == old:
         if not any(pair.lease for pair in (before, after) if pair is not None):
             plan.add(key, before, after, KeyState.RESTORED)

@@ -56,7 +56,7 @@ def find_lost_move(history: History, plan: Plan) -> Move | None:
 
 
 def _deletions(history: History, revisions: Set[int]) -> Iterator[tuple[int, bytes]]:
-    """Yield each readable key that one of these revisions has deleted, after that revision."""
+    """Yield (revision, key) for each key that these revisions have deleted, if the user may read it."""
     requests = [
         pb.WatchCreateRequest(
             key=start, range_end=end, start_revision=min(revisions), filters=[pb.WatchCreateRequest.NOPUT]
@@ -70,7 +70,7 @@ def _deletions(history: History, revisions: Set[int]) -> Iterator[tuple[int, byt
 
 
 def _readable_ranges(client: ClusterClient) -> set[tuple[bytes, bytes]]:
-    """Return the ranges of the user's roles, because a refused read sets off an alert in an audit log."""
+    """Return the key ranges that the user may read. Reading others would set off an audit alert."""
     everything = {(FIRST_KEY, FIRST_KEY)}
     if not (client.settings.user and may_be_restricted(client.settings)):
         return everything

@@ -41,7 +41,8 @@ def _revisions_by_key(history: History, run: RunRevisions) -> Iterator[tuple[byt
         database.executescript("PRAGMA journal_mode = OFF; CREATE TABLE writes (key, revision)")
         rows = ((event.kv.key, event.kv.mod_revision) for event in events)
         database.executemany("INSERT INTO writes VALUES (?, ?)", rows)
-        history.count(run.before)  # a compaction can remove deletions without cancelling the watch
+        # Raises CompactedError if a compaction may have silently dropped deletions from the watch.
+        history.count(run.before)
         (newest,) = database.execute("SELECT max(revision) FROM writes").fetchone()
         if not past.is_confirmed and newest != run.last:
             raise CommandError(

@@ -45,8 +45,8 @@ def plan_transfer(
         else:
             is_newer = 0 < transfer.unchanged_since < existing.mod_revision
             state = KeyState.PENDING if overwrites and not is_newer else KeyState.KEPT
-        # etcd does not mark locks, so any key with a lease can be one. After its move, the next client gets
-        # the lock although the first still relies on it. A copy is never released.
+        # etcd does not mark locks, so any key with a lease can be one. If a lock is moved, the next client
+        # gets it while the first still relies on it. If it is copied, its holder never releases the copy.
         if state is KeyState.PENDING and spares_locks and (source.lease or (existing and existing.lease)):
             state = KeyState.LOCK
         deletion = plan_write(source.key, None, source) if transfer.is_move else None
@@ -87,20 +87,21 @@ def plan_undo(client: ClusterClient, plan: TransferPlan, run: RunRevisions, base
         is_restored = content(now) == content(target)
         if not transfer.is_move:
             state = _undo_state(is_restored, now is not None and now.mod_revision == written.mod_revision)
-            # With a wrong revision, the write is another client's, and its value is not the source's.
+            # If the user gave a wrong revision, this is another client's write. Its value then differs from
+            # the source's, so keep it.
             if state is KeyState.PENDING and (source_now is None or content(written) != content(source)):
                 state = KeyState.KEPT
             elif state is KeyState.MODIFIED:
                 plan.note_conflict(written.key, (target, now))
-            # If the source goes between the preview and the write, the copy is the only one.
+            # If the source is deleted after the preview, the copy is the only one. So require it unchanged.
             source_key = transfer.source.key + name
             source_revision = 0 if source_now is None else source_now.mod_revision
             plan.add_write(restoration, Change(0, source_key, WriteKind.NONE, source_revision, 0, b""), state)
             continue
         if source is None or source_now == source or content(written) != content(source):
             continue  # this write was no move
-        # The undo of a later move gives the key a new revision. Equal content is enough here, because it
-        # moves back and is not lost.
+        # Compare content and not revisions, because undoing a later move gives the key a new revision. That
+        # is safe, because the value is moved back and not deleted.
         is_intact = content(now) == content(written)
         if is_restored and source.lease and has_ended(source.lease):
             state = KeyState.LEASED
@@ -113,7 +114,7 @@ def plan_undo(client: ClusterClient, plan: TransferPlan, run: RunRevisions, base
 
 
 def _skip_later_versions(history: History, pair: KeyValue | None, run: RunRevisions) -> KeyValue | None:
-    """Return the version of a key that precedes what other clients have put between a run's transactions."""
+    """Return a key's version from the run or before it, skipping other clients' later writes."""
     while pair is not None and pair.mod_revision > run.before and pair.mod_revision not in run:
         pair = history.pair(pair.key, pair.mod_revision - 1)
     return pair

@@ -93,9 +93,10 @@ class TransferPlan(Plan):
             self._database.execute("INSERT INTO partners VALUES (last_insert_rowid(), ?, ?, ?, ?, ?)", row)
 
     def note_conflict(self, changed_key: bytes, *versions: tuple[KeyValue | None, KeyValue | None]) -> None:
-        """Record why a key cannot be put back. `versions` has each of its names before the run, and now."""
+        """Record a conflict of an undo. `versions` has (before the run, now) for each key of the change."""
         self.changed_key = self.changed_key or changed_key
-        # `rollback` cannot create a key with a lease, and an argument cannot contain the byte 0.
+        # The error suggests a `rollback` command for each missing key. That cannot create a key with a lease,
+        # and no argument can contain the byte 0.
         self.missing_keys += [
             old.key for old, now in versions if old and not now and not old.lease and b"\0" not in old.key
         ]
@@ -123,7 +124,7 @@ class TransferPlan(Plan):
         self._database.execute(query, (int(state), change.id, int(KeyState.PENDING)))
 
     def record(self, event: Event) -> bool:
-        """Record a write made after the baseline. A key that has arrived stays done, whatever follows."""
+        """Record a write made after the baseline. A key that is done stays done, even if it changes again."""
         query = """SELECT id, action, value, lease FROM changes JOIN old_values USING (id)
             JOIN leases USING (id) WHERE key = ? AND state NOT IN (?, ?, ?)"""
         pair = event.kv

@@ -39,7 +39,7 @@ class TransferWriter(PlanWriter):
         def is_written(write: Change) -> bool:
             return mod_revisions.get(write.key, 0) != write.mod_revision
 
-        # A lost transaction of this run may have changed both keys. Only the watch can tell.
+        # A changed destination may be our own write, whose response was lost. Only the watch can tell.
         if not response.responses or any(map(is_written, changes)):
             super()._record_conflict(attempt, changes, response)
             return
@@ -60,11 +60,12 @@ class TransferWriter(PlanWriter):
         for change in changes:
             if change.lease in ended and not self._plan.transfer.reverted:
                 self._skip(change, KeyState.LEASED)
-            elif any(write.lease in ended for write in change.writes):  # the next undo plans without it
+            # A repeated undo will see that the lease has ended.
+            elif any(write.lease in ended for write in change.writes):
                 self._skip(change, KeyState.MODIFIED)
 
     def _delete_again(self, key: bytes, revision: int) -> None:
-        """Keep a key that another client has created and deleted just before. It may be the only copy now."""
+        """Do nothing. The base class deletes a key that it wrongly created, but this may be the only copy."""
 
     def _skip(self, change: Change, state: KeyState) -> None:
         with self._watch.lock:

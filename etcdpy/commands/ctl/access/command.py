@@ -46,8 +46,8 @@ from etcdpy.tools.files.source import STANDARD_INPUT
 lazy from etcdpy.operations.invocation.options import Options
 
 _CONTINUE: Final = "The file is not in force. Run the command again to continue"
-# Each change makes all JWTs stale, so a steady series would starve their clients. A pause after each burst is
-# long enough for a login and a request.
+# Each change of an account invalidates all JWTs, so a steady series of changes would lock their clients out.
+# Changes are therefore sent in bursts, with a pause that is long enough for a login and a request.
 BURST_S: Final = 0.5
 PAUSE_S: Final = 0.5
 LABEL_LETTERS_MAX: Final = 200
@@ -161,7 +161,7 @@ class _Run:
         return requests
 
     def _find_wide_prefixes(self) -> Iterator[Problem]:
-        """Object to each new grant whose prefix covers more than a folder, as a slip in a template does."""
+        """Refuse each new grant whose prefix is empty or ends inside a word. That is probably a mistake."""
         if self._client.options.is_set(ANY_PREFIX.name):
             return
         for action, _, role, keys, _ in self._changes:
@@ -217,7 +217,7 @@ class _Run:
             self.report.outcome = "changed"
         self.report.applied += 1
         if change.action == "change" and change.user == self._client.settings.user:
-            # The caller's token has ended with its old password.
+            # Changing our own password has invalidated our token, so log in again with the new one.
             old = self._client
             settings = replace(old.settings, password=self._passwords[change.user])
             self._client = self._new_clients.enter_context(

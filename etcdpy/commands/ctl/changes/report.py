@@ -77,7 +77,7 @@ class PlanReport(ABC):
 
     @abstractmethod
     def find_conflict(self) -> CommandError | None:
-        """Return the error for a run that has left keys alone because of other clients, if that is one."""
+        """Return an error if other clients' writes have made the run skip keys that it had to write."""
 
     def find_omissions(self) -> Iterable[Problem]:
         """Return what the plan is known to leave undone, unless a flag accepts it."""
@@ -89,7 +89,7 @@ class PlanReport(ABC):
 
     @abstractmethod
     def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:
-        """Return the JSON fields that precede the lists of keys. They include both arguments."""
+        """Return the JSON fields that precede the lists of keys, including `status` and `counts`."""
 
     @property
     def is_json(self) -> bool:
@@ -102,7 +102,7 @@ class PlanReport(ABC):
             return
         selection = self.history.selection
         flags = [f"--revert={self.spell_revisions(own, watched)}"]
-        # The undo covers only this run's keys, so its prefix cannot be a slip.
+        # `rollback` would refuse this prefix as mistyped. Allow it, as the undo covers only this run's keys.
         if find_key_of_longer_word(selection.key.partition(b"\0")[0], self.plan.keys(KeyState.RESTORED)):
             flags.append(f"--{ANY_PREFIX.name}")
         self.revert_command = cluster_command(self.history.client.options, "rollback", selection, *flags)
@@ -113,7 +113,8 @@ class PlanReport(ABC):
     def spell_revisions(self, own: Set[int], watched: Set[int]) -> str:
         """Return the value of `--revert` that covers no write of another client."""
         if b"\0" in self.history.selection.key:
-            # No argument can contain that byte, so the command has a shorter prefix, which was not watched.
+            # No argument can contain the byte 0, so the undo command uses the prefix before it. That covers
+            # keys that were not watched, so assume another client's write after each of ours.
             watched = {*own, *(revision + 1 for revision in own)}
         return revisions_text(own, watched)
 
@@ -214,7 +215,7 @@ class PlanReport(ABC):
             self.say(text)
 
     def _json(self, status: str, transactions: int, revisions: Collection[int]) -> Iterator[str]:
-        # The preview has announced `planned_transactions`. The other two describe what this run has applied.
+        # `planned_transactions` comes from the preview. The other two fields describe what was applied.
         counts = {
             "planned_transactions": transactions,
             "transactions": len(revisions),
@@ -256,7 +257,7 @@ class PlanReport(ABC):
             self._write(text)
 
     def _write(self, text: str) -> None:
-        # After a closed pipe, the user must learn whether the changes were made.
+        # A closed pipe may end only a read-only run. Otherwise the user must still learn what was changed.
         write(text, may_exit=self._is_read_only)
 
 

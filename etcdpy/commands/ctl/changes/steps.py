@@ -34,7 +34,8 @@ def open_writing_client(options: Options) -> CommandClient:
     client = open_quiet_client(options, authenticate=False)
     client.printer.require_format("simple", "json")
     if "endpoints" in options.given and client.settings.endpoints != options.texts("endpoints"):
-        # etcdctl prefers the records, so a pasted command would change the cluster of the shell's variable.
+        # As in etcdctl, SRV records override `--endpoints`. With the discovery variable set in the shell, a
+        # pasted command would then write to another cluster than it names.
         client.close()
         text = "--endpoints and --discovery-srv name different members; remove one, or its variable"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
@@ -170,7 +171,8 @@ def write_plan(writer: PlanWriter, watch: PlanWatch, report: PlanReport, transac
             if failure and undecided:
                 report.outcome = "unknown"
                 advice = _unknown_advice(report, undecided.first_key, watch, revisions)
-                cause = str(failure).replace(f". {report.incomplete}", "")  # it may be complete after all
+                # The pending transaction may still complete the run, so do not call it incomplete.
+                cause = str(failure).replace(f". {report.incomplete}", "")
                 failure = CommandError(f"{cause}\n{advice}", failure.code)
             elif revisions:
                 report.outcome = "changed"

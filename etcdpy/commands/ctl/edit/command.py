@@ -86,7 +86,7 @@ def _save(client: CommandClient, pair: KeyValue, draft: Draft) -> _Outcome:
     if value == pair.value:
         advice = "If your editor is still open, it needs a flag such as --wait in VISUAL or EDITOR"
         return _Outcome("unchanged", f"{UNCHANGED}. {advice}")
-    if not value:  # in git and kubectl, this is the way to cancel
+    if not value:  # an empty file cancels the edit, as in git and kubectl
         raise CommandError("the file is empty; use `put KEY ''` to store an empty value", EXIT_INVALID_INPUT)
     if not _is_text(value):
         raise CommandError("the file was not saved as UTF-8 text", EXIT_INVALID_INPUT)

@@ -38,7 +38,7 @@ def check_new_prefix(old: bytes | None, new: bytes, names: Collection[bytes], op
 
 
 def check_names(file: KeyFile, prefix: bytes, options: Options) -> None:
-    """Raise CommandError for a whole key in place of a name. Warn about names that can be either."""
+    """Raise CommandError if a name repeats the prefix by mistake. Warn if that may be intended."""
     if not (prefix and file.values):
         return
     has_slash = prefix.endswith(b"/")

@@ -46,7 +46,11 @@ def search_archive(
 
 
 def _end_of(timeline: TimelineCatalog) -> Mark:
-    """Return the end of the log. A later base counts only after a gap, as the log will otherwise reach it."""
+    """Return the position at which the timeline's archived log ends.
+
+    A base snapshot beyond that position counts only if it follows a gap. Otherwise the log has yet to catch
+    up with it.
+    """
     if not timeline.bases:
         raise NotRestorableError(timeline.describe())
     header = timeline.log.last_header()
@@ -128,7 +132,8 @@ class ArchiveSearch:
             try:
                 self._replay(base, end)
             except (DamagedError, WrongKeyError) as error:
-                problem = self._explain(error)  # the log from an earlier base may lead past this one
+                # Go on: a replay from an earlier base may cover these revisions.
+                problem = self._explain(error)
             else:
                 end = base.mark
                 problem = BEFORE_ARCHIVE
@@ -141,7 +146,7 @@ class ArchiveSearch:
         return first
 
     def _add_beginning(self, first: Mark) -> None:
-        """Continue before the first base with the cluster's history, which has no times for `--since`."""
+        """Add the cluster's changes from before the first base snapshot. They have no times for `--since`."""
         found = self._found
         found.begins_after = first.revision
         found.notes.append(

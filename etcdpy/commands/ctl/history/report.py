@@ -88,7 +88,7 @@ def _details(change: Change, options: Options, label: Callable[[bytes], str]) ->
     shown = change.value if change.is_put else change.previous
     if label is not hex_label and shown and (metadata := metadata_lines(change.key, shown)):
         yield from metadata
-        # Only JSON is readable without a schema.
+        # Show a Kubernetes value only if it is JSON, as protobuf is unreadable, and never show a Secret.
         if not shown.startswith(b"{") or read_metadata(change.key, shown)["kind"] == "Secret":
             return
     if change.value is not None and options.is_set("values"):

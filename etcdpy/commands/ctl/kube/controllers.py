@@ -22,8 +22,9 @@ lazy from etcdpy.tools.kube.live import Registry
 LEASE: Final = Place(LEASES, "kube-system", "kube-controller-manager")
 DEFAULT_LEASE_S: Final = 15
 LEASE_S_MAX: Final = 600
-# The silence that proves a stop, in lease durations. With the default of 15 s, a standby on another node
-# polls every 2 to 4.4 s. It can be that late both in seeing the last renewal and in taking over.
+# The manager counts as stopped after this many lease durations without a renewal. That is more than one,
+# because a standby on another node may take over late. With the default duration of 15 s, it polls every 2 to
+# 4.4 s, and can be that late both in seeing the last renewal and in taking over.
 QUIET_DURATIONS: Final = 1.6
 POLL_S: Final = 0.2
 START_COMMAND: Final = "mv /etc/kubernetes/kube-controller-manager.yaml /etc/kubernetes/manifests/"
@@ -57,7 +58,7 @@ class ControllerManager:
         return self._wait_for_renewal()
 
     def require_stopped(self, advice: str) -> None:
-        """Return when it is stopped. Without a terminal, raise CommandError with `advice` if it runs."""
+        """Wait until the manager has stopped. Without a terminal, raise CommandError with `advice`."""
         if self.is_running():
             holder = printable(self._detail("holder")) or "it"
             text = f"controller manager is running: {holder} renews its Lease. {HOW_TO_STOP}"
@@ -75,7 +76,8 @@ class ControllerManager:
 
     def _wait_for_renewal(self) -> bool:
         while True:
-            is_over = time.monotonic() >= self._quiet_until()  # before the read, which may be slow
+            # Take the time first, so that a slow read does not count as silence.
+            is_over = time.monotonic() >= self._quiet_until()
             if self.was_renewed():
                 return True
             if is_over:
@@ -85,7 +87,7 @@ class ControllerManager:
     def _quiet_until(self) -> float:
         if self._pair is None:
             return self._quiet_since
-        # A leader that releases the Lease sets it to 1 s, which is less than a standby needs to take over.
+        # A released Lease has no holder and lasts 1 s. Ignore that, as a standby needs longer to take over.
         text = self._detail("seconds") if self._detail("holder") else ""
         seconds = min(float(text), LEASE_S_MAX) if text.isdecimal() else DEFAULT_LEASE_S
         return self._quiet_since + QUIET_DURATIONS * seconds

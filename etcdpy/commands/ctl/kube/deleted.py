@@ -113,7 +113,8 @@ def _make_row(registry: Registry[CommandClient], group: Group, timeline: str) ->
         state = "replaced"
     if not (why_never_restored(subject) or subject.is_malformed):
         flags = source_flags(registry.client.options, timeline)
-        if not (subject.encryption_key and subject.place.is_container):  # its mark is hidden
+        # Encryption hides when the deletion of a namespace or CRD began, so name no revision for it.
+        if not (subject.encryption_key and subject.place.is_container):
             flags.append(f"--deleted-at={group.cause.began}")
         command = kube_command(registry, "undelete", *subject.place.arguments, *flags)
     dependents = Counter(other.kind for other in group.others if not is_bookkeeping(other))

@@ -44,7 +44,8 @@ def warn_about_disks(registry: Registry, namespace: str) -> None:
     if unreadable := [
         subject
         for subject in deletions.unreadable.values()
-        if not (subject.encryption_key and subject.place.resource == kinds.CLAIMS)  # it has its warning above
+        # Encrypted PVCs were reported above.
+        if not (subject.encryption_key and subject.place.resource == kinds.CLAIMS)
     ]:
         lines.append(
             f"Warning: {unreadable_text(unreadable)}, so a deletion may be about to erase a disk. "

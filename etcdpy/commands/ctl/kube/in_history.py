@@ -39,7 +39,7 @@ def read_metadata(key: bytes, value: bytes | None) -> dict[str, object]:
 
 
 def metadata_lines(key: bytes, value: bytes | None) -> list[str]:
-    """Return the same for a terminal."""
+    """Return the fields of `read_metadata` as lines for a terminal."""
     if value is None or (found := recognize(KeyValue(key=key, value=value))) is None:
         if value and value.startswith(PROTOBUF_MAGIC) and _RECORD.fullmatch(key):
             return [f"object: a record of the API server, {len(value):,} bytes"]
@@ -59,7 +59,7 @@ def metadata_lines(key: bytes, value: bytes | None) -> list[str]:
 
 
 def add_advice(history: History[CommandClient], found: Findings) -> None:
-    """Lead to `kube` if the newest change is that of an object. Raises EtcdError."""
+    """Suggest a `kube` command if the newest change is that of a Kubernetes object. Raises EtcdError."""
     newest = found.changes[0]
     source = archive_flags(history.client.options, found.timeline)
     if (recognized := _read_subject(history, newest)) is None:
@@ -69,7 +69,7 @@ def add_advice(history: History[CommandClient], found: Findings) -> None:
         return
     registry = Registry(history.client, recognized[0])
     subject = recognized[1]
-    # Kubernetes deletes one key in each revision, so `rollback` is the undo of anything larger.
+    # Kubernetes deletes one key per revision. A larger deletion is another client's, and needs `rollback`.
     is_alone = sum(change.count for change in found.changes if change.revision == newest.revision) == 1
     if subject.is_terminating:
         verb = "is" if newest.is_put else "was"
@@ -107,7 +107,8 @@ def _read_subject(history: History[CommandClient], change: Change) -> tuple[Layo
         revision = change.revision if change.is_put else change.revision - 1
         pairs = History(history.client, Selection(change.key, is_prefix=False)).pairs(revision)
         return next(map(recognize, pairs), None)
-    for layout, place in readings:  # without the value, only the neighbours can tell
+    # The value is compacted, so look for the namespace kube-system under the same prefix.
+    for layout, place in readings:
         if _has_kube_system(Registry(history.client, layout)):
             return layout, KubeObject(place, place.kind_word)
     return None

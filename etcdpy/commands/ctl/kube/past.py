@@ -207,7 +207,11 @@ class NamedPast(Past):
         )
 
     def _move_before_container(self) -> bool:
-        """Take the moment of the namespace or CRD that the root went with, whose contents go in any order."""
+        """Go back to before the deletion of the root's namespace or CRD, if it has caused the root's.
+
+        Kubernetes deletes their contents in any order, so dependents may be gone before the root. Return
+        whether the moment has changed.
+        """
 
         def find_mark(deletions: Sequence[Deletion]) -> int:
             return next((deletion.began for deletion in deletions if deletion.began < self.deleted_at), 0)
@@ -311,7 +315,9 @@ class NamedPast(Past):
             if selected is not root
         ):
             rows = self._values.execute(f"{query} IS NOT NULL")
-        else:  # only a reference to the root leads elsewhere, and only compression hides its uid
+        else:
+            # A dependent contains the root's uid, so decode only namespaces with that uid or with a
+            # compressed value.
             referring = "SELECT undecoded_namespace FROM pairs WHERE instr(pair, ?) OR instr(pair, ?)"
             rows = self._values.execute(f"{query} IN ({referring})", (root.uid.encode(), FRAME_MAGIC))
         for pair in (KeyValue.FromString(data) for (data,) in rows):

@@ -94,7 +94,7 @@ class UndeleteReport(PlanReport):
             return f"cannot bring back {count_text(len(failures), 'object')}, such as {first}"
         if UNCONFIRMED in self._past.notes:
             return "objects may be missing; ask a member of etcdpy, or of etcd 3.5.13 or later"
-        # The second run names its moment, at which the container is terminating.
+        # A partial result is no failure if the user chose the moment, or a second run will add the rest.
         is_chosen = self._past.needs_second_run or "deleted-at" in self.history.client.options.given
         if self._past.is_partial and self._decision.create and not is_chosen:
             return "dependents may be missing, as the warning describes"
@@ -151,7 +151,8 @@ class UndeleteReport(PlanReport):
                 "an overwritten object needs `rollback --revert`."
             )
         yield f"Objects that were deleted separately are not covered. To list them:\n  {self._list_command}"
-        if self._is_read_only or self.problems or not decision.create:  # otherwise they follow the result
+        # A run that writes prints the remedies after its result.
+        if self._is_read_only or self.problems or not decision.create:
             yield from map(str, decision.remedies)
 
     def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:

@@ -139,7 +139,7 @@ class SpanPast(Past):
         if deletion.subject.encryption_key and deletion.subject.place.is_container:
             return "it is encrypted, which hides its deletion mark; undelete it by name"
         if deletion.subject.encryption_key and deletion.subject.place.resource == CLAIMS:
-            # Every claim has a finalizer, so its last version has the mark and would be deleted again.
+            # A claim's last version always has the deletion mark, so Kubernetes would delete it again.
             return (
                 "it is encrypted, which hides its deletion mark; undelete it by name, with the revision "
                 "of the put that set the mark as --deleted-at (`history` lists the puts)"

@@ -56,7 +56,7 @@ def undelete(arguments: Sequence[str], options: Options) -> None:
 
 
 def _open_past(registry: Registry[CommandClient], wanted: Span | tuple[str, str], namespace: str) -> Past:
-    """Warn about disks first, because reading the past can be slow or fail."""
+    """Return the objects to restore. Warn about endangered disks first, as reading can be slow or fail."""
     if isinstance(wanted, Span):
         warn_about_disks(registry, namespace)
         return SpanPast(registry, wanted)
@@ -66,7 +66,7 @@ def _open_past(registry: Registry[CommandClient], wanted: Span | tuple[str, str]
 
 
 def _run(registry: Registry[CommandClient], past: Past, manager: ControllerManager, options: Options) -> None:
-    """Decide again after each wait, because Kubernetes may have taken or deleted more in the meantime."""
+    """Decide, confirm and write. Decide again after each wait, as Kubernetes may have changed objects."""
     shown = None
     is_stopped = False
     problems = []
@@ -134,7 +134,11 @@ def _find_reverts(registry: Registry[CommandClient], past: Past, decision: Decis
 
 
 def _note_second_deletions(registry: Registry[CommandClient], decision: Decision, returned_at: int) -> None:
-    """Tell an interrupted run from a finished one, after which the controllers have cleaned up."""
+    """Handle objects that are missing again after an earlier undelete at revision `returned_at`.
+
+    If the controllers have only cleaned up, create nothing. Otherwise warn about those that were deleted
+    again.
+    """
     search = DeletionSearch(registry.history, registry.layout, with_events=False)
     is_compacted = search.read(1, returned_at).begins_after > returned_at
     subjects = [deletion.subject for deletion in reversed(search.deletions())]

@@ -158,7 +158,7 @@ def _find_baseline(history: History[CommandClient], target: Target, began: int, 
     if "unchanged-since" not in options.given:
         baseline = max(began, target.revision)
         if "from-backup" in options.given and not history.has(baseline):
-            # The printed command reads that revision from the archive, however long its replay takes.
+            # Repeating the command could fail again. The suggested one reads the baseline from the archive.
             raise CommandError(
                 f"the cluster has compacted revision {baseline}, at which this command began. {UNCHANGED}. "
                 "To roll back and keep the writes since then:\n"

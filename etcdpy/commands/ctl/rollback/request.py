@@ -100,7 +100,7 @@ def continuing_command(options: Options, selection: Selection, target: Target, b
 
 def repeated_flags(options: Options, target: Target) -> list[str]:
     """Return the flags that a resuming command takes over."""
-    # `history` has none of these flags.
+    # `history` calls this too and lacks these flags, so they are looked up with `get`.
     losses = ("discard-moved", "skip-leased", "skip-modified")
     names = ("allow-any-prefix", "allow-other-cluster", *losses, "skip-space-check", "yes")
     return [

@@ -145,7 +145,7 @@ def _check_missing_source(history: History, plan: TransferPlan, baseline: int) -
 
 
 def _check_plan(plan: TransferPlan, options: Options) -> None:
-    """Raise CommandError for a probable slip, a lease, or a loss of other keys."""
+    """Raise CommandError if the prefix looks mistyped, a key has a lease, or other keys would be lost."""
     source, destination = plan.transfer.direction
     if source.is_prefix:
         sources = (source.key + key.removeprefix(destination.key) for key in plan.keys(KeyState.PENDING))

@@ -78,7 +78,7 @@ class TransferReport(PlanReport):
         if self.plan.transfer.reverted:
             return
         self.revert_command = self.undo_command(own, watched)
-        # They may come from an interrupted run.
+        # Keys that were already at the destination may come from an interrupted run, which this undo omits.
         if earlier := self._done_earlier + (self.plan.bystanders if self.plan.transfer.is_move else 0):
             keys = count_text(earlier, "key")
             self.undo_notes.append(f"Undoing covers only this run, and not the {keys} that it found there.")

@@ -10,9 +10,9 @@ from typing import IO, Final
 from etcdpy.foundation.text_input import FileError
 from etcdpy.tools.files.tokens import quote_name
 
-# The file is held in memory, at times more than once.
+# Maximum size of an input. It is held in memory, at times in several copies.
 FILE_BYTES_MAX: Final = 256 << 20
-# `read(n)` allocates n bytes, however short the file is.
+# Bytes per read. It is small, because `read(n)` allocates n bytes however short the file is.
 _READ_BYTES: Final = 1 << 16
 # Maximum number of names in one warning. More would push the other warnings off the screen.
 WARNED_NAMES_MAX: Final = 50

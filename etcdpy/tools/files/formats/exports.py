@@ -62,7 +62,8 @@ def parse_consul(text: str, show_line: Callable[[int], None]) -> KeyFile:
 
 def _export_tokens(text: str, opening: str, command: str) -> Iterator[Token]:
     first = text.lstrip()[:2]
-    if not first.startswith((opening, "//", "/*", "#", "`")):  # the scanner explains these
+    # The JSON parser has a better error for a comment or a Markdown fence.
+    if not first.startswith((opening, "//", "/*", "#", "`")):
         problem = f"the file does not begin with {opening}" if first else "the file is empty"
         raise FileError(1, f"{problem}; expected the output of `{command}`")
     return json_tokens(text, allows_lists=True, allows_null=True)
@@ -112,7 +113,8 @@ def _fields(tokens: Iterator[Token], start: Token, known: tuple[str, ...]) -> It
 def _scalar(field: str, token: Token) -> Token:
     if token.kind in (TokenKind.MAP, TokenKind.LIST):
         raise FileError(token.line, f"the field {field} cannot be a nested object or list")
-    if token.is_unquoted and field in ("key", "value"):  # 5432 and true are valid base64
+    # Unquoted 5432 or true would silently be decoded as base64.
+    if token.is_unquoted and field in ("key", "value"):
         raise FileError(token.line, f"the field {field} must be a string")
     return token
 

@@ -35,7 +35,7 @@ def read_folder(path: str) -> KeyFile:
 
 
 class _Reader:
-    """Collects the files below `root`. All paths that its methods receive as folders are free of links."""
+    """Collects the files below `root`. Its methods expect folder paths whose symbolic links are resolved."""
 
     def __init__(self, root: Path) -> None:
         self.file = KeyFile(skips_hidden_names=True)

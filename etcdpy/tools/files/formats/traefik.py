@@ -1,6 +1,6 @@
-"""Reads a file of Traefik's file provider, and gives the keys from which its etcd provider reads the same.
+"""Converts a Traefik configuration file to the etcd keys that give Traefik the same configuration.
 
-Both providers fill one structure, but the etcd provider sorts the keys as text, takes a name of digits for a
+Unlike Traefik's file provider, its etcd provider sorts the keys as text, takes a name of digits for a
 list item, joins the items with commas and splits them again, and ignores the case of names. One key that it
 cannot place makes it ignore all keys. So this module refuses what has no equivalent.
 """
@@ -17,7 +17,8 @@ lazy from etcdpy.tools.files.formats.content import KeyFile
 _SECTIONS: Final = re.compile(rb"(?i)(http|tcp|udp|tls)(/|\Z)")
 _PLUGIN: Final = rb"\w+/middlewares/[^/]+/plugin/[^/]+"
 _PLUGIN_SETTING: Final = re.compile(rb"(?i)%b/" % _PLUGIN)
-# The maps that may be empty in Traefik 3.7: those that the user names, and those with `kv:"allowEmpty"`.
+# The maps that may be empty in Traefik 3.7, as in `tls: {}`, where that switches a feature on. They are those
+# that the user names, and those that Traefik's source tags with `kv:"allowEmpty"`.
 _SWITCHES: Final = (
     rb"\w+/\w+/[^/]+",
     _PLUGIN,
@@ -52,7 +53,7 @@ def parse_traefik(text: str, show_line: Callable[[int], None], syntax: str, docu
 
 
 def _item_name(index: int) -> bytes:
-    """Return 0 to 9, 910 to 999, 999100 and so on, which are in order as text.
+    """Return the key name of a list item: 0 to 9, 910 to 999, 999100 and so on, which sort correctly as text.
 
     With leading zeros, an eleventh item would rename the first ten, and Traefik would read them twice until
     the old keys are pruned.
@@ -74,7 +75,7 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
         _check_node(node, folded_names)
         if node.start.kind is TokenKind.LIST:
             file.lists.add(node.name + b"/")
-        if is_null(node.start):  # a map with only nulls is empty, and can still be a switch
+        if is_null(node.start):  # a map with only nulls counts as empty, like `tls: {}`
             ignored.append(node.name)
             continue
         empty.pop(node.folder, None)
@@ -89,7 +90,7 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
             ignored.append(node.name)
         else:
             file.add(node.line, node.name, _empty_value(node))
-    # Several files can share a section, so one of them does not empty it with `middlewares: {}`.
+    # Other files may have keys in the same section, so `middlewares: {}` must not delete the section's keys.
     names = (*ignored, *(node.name for node in empty.values()))
     file.empty_names.update(name for name in names if name.count(b"/") >= 2 and _SECTIONS.match(name))
     file.warn_about("these give no key, because they set nothing in Traefik's dynamic configuration", ignored)

@@ -21,7 +21,8 @@ from etcdpy.tools.files.toml_input import toml_tokens
 from etcdpy.tools.files.yaml_aliases import expand_aliases
 from etcdpy.tools.files.yaml_input import yaml_tokens
 
-# Traefik needs a key for `tls: {}`, and sorts the items of a list as text: 0, 1, 10, 2.
+# Matches Traefik's settings. This format would break them: it gives `tls: {}` no key, and Traefik sorts its
+# item numbers as text (0, 1, 10, 2).
 _TRAEFIK_SETTING: Final = re.compile(rb"(?i)(http|tcp|udp)/(routers|middlewares|services)/[^/]+/")
 # The exports of etcdctl and Consul are valid trees, but have formats of their own.
 _EXPORT_NAMES: Final = ({b"header/cluster_id", b"kvs/0/key"}, {b"0/key", b"0/flags", b"0/value"})
@@ -132,7 +133,7 @@ def _within_limits(nodes: Iterator[Node], show_line: Callable[[int], None]) -> I
     for node in nodes:
         # A long name of a map or list is repeated in each of its keys.
         limit.add(len(node.name) + len(token_bytes(node.start)))
-        line = max(line, node.line)  # what an alias repeats has the line of its anchor
+        line = max(line, node.line)  # the progress must not go back, and an alias has the line of its anchor
         show_line(line)
         yield node
 
@@ -164,7 +165,7 @@ def _entries(tokens: Iterator[Token], folder: bytes) -> Iterator[Node]:
     for token, start in map_entries(tokens):
         _check_entry(token, start)
         name = folder + token_bytes(token)
-        if token.text in seen:  # other programs would drop the first of two maps
+        if token.text in seen:  # other YAML parsers silently drop the first of the two
             raise FileError(token.line, f"duplicate key {quote_name(name)}")
         seen.add(token.text)
         yield Node(token.line, folder, name, start, is_item=False)
