@@ -68,11 +68,8 @@ class ComposeMember:
         if self.name not in self.members:
             raise ConfigError(f"{MEMBERS} lacks this member; add {self.name} to it in .env")
         self._client_schemes = _client_schemes(environment.get(TLS, ""))
-        self._asks_for_certificates = environment.get(CLIENT_CERT_AUTH, "").strip().lower() in (
-            "1",
-            "t",
-            "true",
-        )
+        cert_auth = environment.get(CLIENT_CERT_AUTH, "").strip().lower()
+        self._asks_for_certificates = cert_auth in ("1", "t", "true")
         has_plain_port = "http" in self._client_schemes and not self._is_set("ETCD_LISTEN_CLIENT_URLS")
         if self._asks_for_certificates and has_plain_port:
             raise ConfigError(f"{CLIENT_CERT_AUTH} needs {TLS}=true, or anyone could connect without TLS")

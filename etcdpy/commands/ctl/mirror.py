@@ -9,7 +9,6 @@ from typing import Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_COMPACTED
 from etcdpy.client.etcdctl_settings import TlsOptions
-from etcdpy.client.keys import prefix_end
 from etcdpy.client.paging import read_pages
 from etcdpy.client.sync_async import iterate_sync
 from etcdpy.commands.ctl.client import (
@@ -25,6 +24,7 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.tools.history.keys import Selection
 from etcdpy.tools.resuming_watch import ResumingWatch
 lazy from etcdpy.operations.invocation.options import Options
 
@@ -42,6 +42,7 @@ class Mirror:
     ) -> None:
         self._source = source
         self._prefix, self._new_prefix = prefixes
+        self._keys = Selection(self._prefix, is_prefix=True)
         self._ops_max = max(ops_max, 1)
         self._writer = MirrorWriter(target, self._ops_max)
 
@@ -50,17 +51,12 @@ class Mirror:
         """The number of copied keys and events."""
         return self._writer.written
 
-    @property
-    def _range(self) -> tuple[bytes, bytes]:
-        return self._prefix or b"\0", prefix_end(self._prefix)
-
     def _target_key(self, key: bytes) -> bytes:
         return key.replace(self._prefix, self._new_prefix, 1)
 
     def copy_all(self) -> int:
         """Copy a consistent snapshot of all keys with the prefix, and return its revision."""
-        start, end = self._range
-        request = pb.RangeRequest(key=start, range_end=end, limit=PAGE_KEYS)
+        request = pb.RangeRequest(key=self._keys.start, range_end=self._keys.end, limit=PAGE_KEYS)
         revision = 0
         read = partial(self._source.caller.call, rpcs.RANGE, timeout=None)
         with command_errors():
@@ -71,10 +67,7 @@ class Mirror:
 
     def follow(self, revision: int) -> None:
         """Copy all changes starting at `revision`, until the watch ends. Raises CommandError."""
-        start, end = self._range
-        watch = ResumingWatch(
-            self._source, pb.WatchCreateRequest(key=start, range_end=end, start_revision=revision)
-        )
+        watch = ResumingWatch(self._source, self._keys.watch_request(after=revision - 1))
         with command_errors(), closing(watch):
             for responses in iter(watch.take, []):
                 self._copy_events(event for response in responses for event in response.events)

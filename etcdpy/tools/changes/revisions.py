@@ -45,11 +45,8 @@ class RunRevisions:
     def __init__(self, text: str) -> None:
         self.spans = [Span.parse(word) for word in text.split(",")]
         if not all(1 <= span.first <= span.last for span in self.spans):
-            raise CommandError(
-                "--revert must be a revision, such as 17, or the first and the last of several, "
-                "such as 17-20",
-                EXIT_BAD_ARGUMENTS,
-            )
+            forms = "a revision, such as 17, or the first and the last of several, such as 17-20"
+            raise CommandError(f"--revert must be {forms}", EXIT_BAD_ARGUMENTS)
         if any(earlier.last >= later.first for earlier, later in pairwise(self.spans)):
             raise CommandError("the revisions of --revert must be in ascending order", EXIT_BAD_ARGUMENTS)
         self.text = text

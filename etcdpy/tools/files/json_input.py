@@ -6,7 +6,7 @@ some JSON strings, such as those with U+0085 or a surrogate pair.
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from etcdpy.foundation.text_input import FileError
@@ -67,11 +67,13 @@ class _Scanner:
         """Yield the tokens of the next value."""
         letter = self.peek()
         if letter == "{":
-            yield from self._object()
+            yield from self._branch(TokenKind.MAP, "}", self._entry)
         elif letter == '"':
             yield self._string()
         elif letter == "[":
-            yield from self._list()
+            if not self._allows_lists:
+                raise FileError(self.line, LIST_PROBLEM)
+            yield from self._branch(TokenKind.LIST, "]", self.value)
         elif literal := _LITERAL.match(self._text, self._position):
             self._position = literal.end()
             yield Token(TokenKind.TEXT, self.line, literal[0], is_unquoted=True)
@@ -85,42 +87,29 @@ class _Scanner:
         else:
             raise self._error("a value in double quotes")
 
-    def _object(self) -> Iterator[Token]:
-        self._take("{")
-        yield Token(TokenKind.MAP, self.line)
-        is_open = not self._take("}")
+    def _branch(self, kind: TokenKind, end: str, read_part: Callable[[], Iterator[Token]]) -> Iterator[Token]:
+        """Yield the tokens of the object or list that begins at the next character."""
+        self._position += 1
+        yield Token(kind, self.line)
+        is_open = not self._take(end)
         while is_open:
-            if self.peek() == "}":
-                raise FileError(self.line, "invalid JSON: remove the comma before }")
-            if self.peek() != '"':
-                raise self._error("a name in double quotes")
-            yield self._string()
-            if not self._take(":"):
-                raise self._error("a colon")
-            yield from self.value()
-            is_open = not self._take("}")
+            if self.peek() == end:
+                raise FileError(self.line, f"invalid JSON: remove the comma before {end}")
+            yield from read_part()
+            is_open = not self._take(end)
             if is_open and not self._take(","):
-                raise self._error("a comma or }")
+                raise self._error(f"a comma or {end}")
             if is_open and self._allows_comments:
-                is_open = not self._take("}")
+                is_open = not self._take(end)
         yield Token(TokenKind.END, self.line)
 
-    def _list(self) -> Iterator[Token]:
-        if not self._allows_lists:
-            raise FileError(self.line, LIST_PROBLEM)
-        self._take("[")
-        yield Token(TokenKind.LIST, self.line)
-        is_open = not self._take("]")
-        while is_open:
-            if self.peek() == "]":
-                raise FileError(self.line, "invalid JSON: remove the comma before ]")
-            yield from self.value()
-            is_open = not self._take("]")
-            if is_open and not self._take(","):
-                raise self._error("a comma or ]")
-            if is_open and self._allows_comments:
-                is_open = not self._take("]")
-        yield Token(TokenKind.END, self.line)
+    def _entry(self) -> Iterator[Token]:
+        if self.peek() != '"':
+            raise self._error("a name in double quotes")
+        yield self._string()
+        if not self._take(":"):
+            raise self._error("a colon")
+        yield from self.value()
 
     def _string(self) -> Token:
         try:

@@ -11,11 +11,7 @@ from functools import cached_property
 from itertools import takewhile
 from typing import Final
 
-from etcdpy.client.errors import (
-    Code,
-    DeadlineExceeded,
-    PermissionDenied,
-)
+from etcdpy.client.errors import Code, DeadlineExceeded, PermissionDenied
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.version import BadVersion, Version
 from etcdpy.tools.resuming_watch import ResumingWatch

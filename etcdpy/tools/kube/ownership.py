@@ -3,11 +3,10 @@
 from contextlib import suppress
 from functools import cached_property
 
-from etcdpy.client import rpcs
 from etcdpy.client.errors import PermissionDenied
 from etcdpy.operations.invocation.errors import CommandError
-from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
+from etcdpy.tools.history.keys import History, Selection
 from etcdpy.tools.kube.kinds import BUILT_IN
 from etcdpy.tools.kube.layout import DEFAULT_PREFIX, KUBE_SYSTEM, Layout
 from etcdpy.tools.kube.objects import recognize
@@ -34,7 +33,7 @@ class KubernetesKeys:
 
     @cached_property
     def _has_kubernetes(self) -> bool:
-        request = pb.RangeRequest(key=self._layout.key(KUBE_SYSTEM), count_only=True)
+        key = Selection(self._layout.key(KUBE_SYSTEM), is_prefix=False)
         with suppress(PermissionDenied):
-            return self._client.try_call(rpcs.RANGE, request).count > 0
+            return History(self._client, key).count(0) > 0
         return False

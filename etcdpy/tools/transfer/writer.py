@@ -7,6 +7,7 @@ from etcdpy.client.errors import EtcdError, LeaseNotFound
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.tools.changes.plan import Change, KeyState
 from etcdpy.tools.changes.writer import PlanWriter
+from etcdpy.tools.history.keys import History
 lazy from etcdpy.tools.changes.plan_watch import Attempt
 lazy from etcdpy.tools.client import ClusterClient
 lazy from etcdpy.tools.transfer.plan import TransferPlan
@@ -26,10 +27,7 @@ class TransferWriter(PlanWriter):
         written = super().write_next()
         transfer = self._plan.transfer
         if written is None and transfer.is_move and not transfer.reverted:
-            request = pb.RangeRequest(
-                key=transfer.source.start, range_end=transfer.source.end, count_only=True
-            )
-            self._plan.sources_left = self._client.try_call(rpcs.RANGE, request).count
+            self._plan.sources_left = History(self._client, transfer.source).count(0)
         return written
 
     def _record_conflict(self, attempt: Attempt, changes: Sequence[Change], response: pb.TxnResponse) -> None:

@@ -14,7 +14,7 @@ import pytest
 from etcdpy.client import AuthFailed, Client, PermissionDenied, rpcs
 from etcdpy.client.errors import Code, DeadlineExceeded
 from etcdpy.client.keys import prefix
-from etcdpy.commands.ctl.access import command
+from etcdpy.commands.ctl.changes import steps
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
@@ -268,7 +268,7 @@ def test_a_second_run_finishes_an_interrupted_one(scene, monkeypatch, cause, cod
 
 
 def test_a_change_after_the_preview_stops_the_run(scene, monkeypatch):
-    monkeypatch.setattr(command, "ask", lambda _: scene.client.role_add("theirs"))
+    monkeypatch.setattr(steps, "ask", lambda _: scene.client.role_add("theirs"))
     scene.deploy(TEAM, ALICE, code=1)
     assert "changed since the preview" in scene.errors
     assert scene.accounts == {"roles": {"theirs": []}, "users": {}}

@@ -4,7 +4,7 @@ import tracemalloc
 
 import pytest
 
-from etcdpy.commands.ctl.files import apply
+from etcdpy.commands.ctl.changes import steps
 from tests.commands.ctl import file_scene
 from tests.commands.ctl.file_scene import FileScene
 
@@ -73,7 +73,7 @@ def test_objects_of_kubernetes_are_never_pruned(scene):
 
 @pytest.mark.explore
 def test_a_huge_value_is_refused_without_copies_of_it(scene, monkeypatch):
-    size, check_sizes, peaks = 20 << 20, apply.check_sizes, []
+    size, check_sizes, peaks = 20 << 20, steps.check_sizes, []
 
     def measure(*arguments):
         tracemalloc.start()
@@ -83,7 +83,7 @@ def test_a_huge_value_is_refused_without_copies_of_it(scene, monkeypatch):
             peaks.append(tracemalloc.get_traced_memory()[1])
             tracemalloc.stop()
 
-    monkeypatch.setattr(apply, "check_sizes", measure)
+    monkeypatch.setattr(steps, "check_sizes", measure)
     scene.save(a="x" * size)
     scene.apply("--dry-run", code=1)
     assert "a is too large for a request" in scene.errors

@@ -18,7 +18,6 @@ from etcdpy.client.keys import prefix
 from etcdpy.commands.ctl import listing, scan
 from etcdpy.commands.ctl.changes import steps
 from etcdpy.commands.ctl.client import CommandClient
-from etcdpy.commands.ctl.files import apply
 from etcdpy.tools.changes import writer
 from etcdpy.tools.files import key_file
 from etcdpy.tools.history.keys import History
@@ -279,7 +278,7 @@ def test_concurrent_writes_are_never_overwritten(scene, moment, monkeypatch):
         scene.put_leased("leased")
 
     monkeypatch.setattr(
-        apply, "ask", lambda _: change() if moment == "question" else scene.before_write(change)
+        steps, "ask", lambda _: change() if moment == "question" else scene.before_write(change)
     )
     report = scene.report("--prune", code=1)
     assert scene.keys == theirs | {"leased": "leased", "plain": "new", "mended": "new"}

@@ -9,15 +9,10 @@ from typing import Final, NoReturn
 
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.ctl.access.report import AccessReport
+from etcdpy.commands.ctl.changes import steps
 from etcdpy.commands.ctl.changes.foreign_keys import ends_inside_word
 from etcdpy.commands.ctl.changes.signals import stopping_on_signals
-from etcdpy.commands.ctl.changes.steps import (
-    UNCHANGED,
-    ask,
-    before_writing,
-    has_terminal,
-    open_writing_client,
-)
+from etcdpy.commands.ctl.changes.steps import UNCHANGED
 from etcdpy.commands.ctl.client import CommandClient, command_errors, go_error_text
 from etcdpy.commands.ctl.files.apply import EXIT_DIFFERENT
 from etcdpy.commands.ctl.files.dump import check_output, open_dumping_client, save_dump
@@ -77,21 +72,21 @@ def apply(arguments: Sequence[str], options: Options) -> None:
         check_needs_no_input(options)
     is_allowed = options.is_set("allow-no-password")
     file = AccessFile(path, prunes=options.is_set("prune"), allows_no_password=is_allowed)
-    with closing(open_writing_client(options)) as client:
-        with before_writing(), command_errors():
+    with closing(steps.open_writing_client(options)) as client:
+        with steps.before_writing(), command_errors():
             run = _Run(client, file)
         if options.is_set("check"):
             run.check()
             return
-        with before_writing(), command_errors():
+        with steps.before_writing(), command_errors():
             requests = run.prepare()
             is_asking = bool(requests) and not (options.is_set("yes") or options.is_set("dry-run"))
-            run.report.show_preview(is_asking=is_asking and has_terminal())
+            run.report.show_preview(is_asking=is_asking and steps.has_terminal())
         if options.is_set("dry-run"):
             run.report.show_result("dry-run")
             return
         if is_asking:
-            ask(options)
+            steps.ask(options)
         run.write(requests)
 
 
@@ -131,7 +126,7 @@ class _Run:
     def check(self) -> None:
         """Print the differences, and exit with EXIT_DIFFERENT if there are any."""
         if not self._client.options.is_set("skip-passwords"):
-            with before_writing():
+            with steps.before_writing():
                 self._file.read_passwords(sorted(self._file.password_sources.keys() & self._new_users))
         self.report.show_preview()
         self.report.show_result("different" if self.report.changes else "same")
@@ -179,7 +174,7 @@ class _Run:
 
     def write(self, requests: list[list[Request]]) -> None:
         """Send the requests one by one, and print the result."""
-        with before_writing(), command_errors():
+        with steps.before_writing(), command_errors():
             if requests and not is_current(self._client, self._reading.status):
                 raise CommandError("the accounts have changed since the preview; run the command again")
         status = "incomplete"

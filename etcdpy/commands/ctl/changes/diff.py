@@ -3,11 +3,13 @@
 import re
 from collections.abc import Iterable, Iterator
 from difflib import unified_diff
-from itertools import islice
+from itertools import islice, takewhile
+from operator import eq
 from typing import Final
 
 from etcdpy.foundation.escaping import HIDDEN, printable
 from etcdpy.state.usage.labels import key_label
+from etcdpy.tools.files.output import as_text
 
 # Maximum number of lines from the first to the last difference. For 10,000, `difflib` can need over 10 s.
 LINES_MAX: Final = 3000
@@ -18,7 +20,7 @@ _CONTROL: Final = re.compile(f"[\0-\x08\x0a-\x1f{HIDDEN}]")
 
 def text_lines(value: bytes) -> list[str] | None:
     """Return the lines of a value for a terminal, or None if it is not UTF-8."""
-    return list(map(_escape_controls, _lines(value))) if _is_text(value) else None
+    return list(map(_escape_controls, _lines(value))) if as_text(value) is not None else None
 
 
 def diff_lines(old: bytes | None, new: bytes | None) -> Iterator[str]:
@@ -33,7 +35,7 @@ def json_diff_lines(old: bytes | None, new: bytes | None) -> list[str]:
 
 def _diff(old: bytes | None, new: bytes | None) -> Iterator[str]:
     values = [value for value in (old, new) if value is not None]
-    if not all(map(_is_text, values)):
+    if None in map(as_text, values):
         yield f"binary value, {' -> '.join(f'{len(value):,}' for value in values)} bytes"
     elif old is None or new is None:
         yield from (("+" if old is None else "-") + line for line in _lines(values[0]))
@@ -60,24 +62,12 @@ def _hunks(old: list[str], new: list[str]) -> Iterator[str]:
 
 def _count_skipped(old: Iterable[str], new: Iterable[str]) -> int:
     """Return the number of equal first lines that are not needed as context."""
-    equal = 0
-    for old_line, new_line in zip(old, new, strict=False):
-        if old_line != new_line:
-            break
-        equal += 1
+    equal = sum(takewhile(bool, map(eq, old, new, strict=False)))
     return max(equal - CONTEXT_LINES, 0)
 
 
 def _lines(value: bytes) -> list[str]:
     return value.decode().removesuffix("\n").split("\n")
-
-
-def _is_text(value: bytes) -> bool:
-    try:
-        value.decode()
-    except UnicodeDecodeError:
-        return False
-    return True
 
 
 def _escape_controls(line: str) -> str:

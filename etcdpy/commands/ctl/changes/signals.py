@@ -2,8 +2,8 @@
 
 import os
 import signal
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Container, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Final, Protocol
 
 # Windows has only the first two, and SIGBREAK.
@@ -17,8 +17,7 @@ class Stoppable(Protocol):
     is_stopping: bool
 
 
-@contextmanager
-def stopping_on_signals(writer: Stoppable, advice: str = _SEE_HISTORY) -> Iterator[None]:
+def stopping_on_signals(writer: Stoppable, advice: str = _SEE_HISTORY) -> AbstractContextManager[None]:
     """Set `writer.is_stopping` when a signal arrives. A repeated signal ends the process with `advice`."""
     received: set[int] = set()
 
@@ -32,15 +31,20 @@ def stopping_on_signals(writer: Stoppable, advice: str = _SEE_HISTORY) -> Iterat
         received.add(number)
         writer.is_stopping = True
 
-    numbers = (getattr(signal, name) for name in _NAMES if hasattr(signal, name))
+    return handling_signals(_NAMES, stop)
+
+
+@contextmanager
+def handling_signals(names: Container[str], handler: Callable[[int, object], None]) -> Iterator[None]:
+    """Install a handler for the named signals during the block."""
     # A signal that is ignored, as under nohup, stays ignored.
     previous = {
-        number: signal.signal(number, stop)
-        for number in numbers
-        if signal.getsignal(number) != signal.SIG_IGN
+        number: signal.signal(number, handler)
+        for number in signal.Signals
+        if number.name in names and signal.getsignal(number) != signal.SIG_IGN
     }
     try:
         yield
     finally:
-        for number, handler in previous.items():
-            signal.signal(number, handler)
+        for number, old_handler in previous.items():
+            signal.signal(number, old_handler)

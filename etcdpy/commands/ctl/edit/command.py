@@ -44,8 +44,7 @@ def edit(arguments: Sequence[str], options: Options) -> None:
     """Change the value of a key in an editor."""
     check_argument_count(arguments, 1, "edit command needs one argument: a key")
     editor = find_editor()
-    client = open_writing_client(options)
-    with closing(client):
+    with closing(open_writing_client(options)) as client:
         pair = _read(client, text_bytes(arguments[0]))
         may_use_output = client.printer.format != "json" and sys.stdout.isatty()
         with recorded_signals() as signals:

@@ -11,6 +11,7 @@ from typing import Final
 lazy from pathlib import Path
 
 from etcdpy.commands.ctl import flags
+from etcdpy.commands.ctl.changes.signals import handling_signals
 from etcdpy.foundation.systems.processes import start_command
 from etcdpy.foundation.systems.programs import DEFAULT_EDITOR, POSIX_SHELL, find_program
 from etcdpy.foundation.systems.shells import SHELL
@@ -54,16 +55,8 @@ def recorded_signals() -> Iterator[set[str]]:
     def record(number: int, _frame: object) -> None:
         received.add(signal.Signals(number).name)
 
-    previous = {
-        number: signal.signal(number, record)
-        for number in signal.Signals
-        if number.name in _KEYBOARD_SIGNALS + _ENDING_SIGNALS and signal.getsignal(number) != signal.SIG_IGN
-    }
-    try:
+    with handling_signals(_KEYBOARD_SIGNALS + _ENDING_SIGNALS, record):
         yield received
-    finally:
-        for number, handler in previous.items():
-            signal.signal(number, handler)
 
 
 def run_editor(command: list[str], path: Path, signals: set[str], *, may_use_output: bool) -> None:

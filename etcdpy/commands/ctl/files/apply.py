@@ -6,17 +6,8 @@ from functools import partial
 from typing import Final
 
 from etcdpy.client.errors import CompactedError, PermissionDenied
-from etcdpy.commands.ctl.changes.steps import (
-    UNCHANGED,
-    ask,
-    before_writing,
-    check_sizes,
-    open_writing_client,
-    planning_errors,
-    preview,
-    refuse,
-    write_plan,
-)
+from etcdpy.commands.ctl.changes import steps
+from etcdpy.commands.ctl.changes.steps import UNCHANGED
 from etcdpy.commands.ctl.files.guards import check_guard_flags, find_objections
 from etcdpy.commands.ctl.files.prefixes import check_prune
 from etcdpy.commands.ctl.files.report import ApplyReport
@@ -42,11 +33,12 @@ def apply(arguments: Sequence[str], options: Options) -> None:
     """Write the keys of a file that differ from the cluster's."""
     check_guard_flags(options)
     target = read_target(arguments, options)
-    with closing(open_writing_client(options)) as client, planning_errors(ApplyReport.restart_advice):
+    advice = ApplyReport.restart_advice
+    with closing(steps.open_writing_client(options)) as client, steps.planning_errors(advice):
         history = History(client, _select(target))
         with closing(FilePlan(target, keeps_replaced_values=options.is_set("diff"))) as plan:
             report, known = _compare(history, plan, options)
-            refuse(report, list(find_objections(plan, options)))
+            steps.refuse(report, list(find_objections(plan, options)))
             if options.is_set("check"):
                 _check(report)
             else:
@@ -79,7 +71,7 @@ def _compare(history: History[CommandClient], plan: FilePlan, options: Options) 
         baseline = reviewed or current
         with (
             Progress("Comparing", len(plan.target.file.values), in_bytes=False) as progress,
-            before_writing(),
+            steps.before_writing(),
         ):
             plan.compare(history.pairs(baseline), progress.advance, check_deletion)
             if baseline < current:
@@ -96,7 +88,7 @@ def _compare(history: History[CommandClient], plan: FilePlan, options: Options) 
             f"permission denied: this user may not read {selection.label}. {UNCHANGED}"
         ) from None
     if plan.target.prunes and not options.is_set("check"):
-        with before_writing():
+        with steps.before_writing():
             check_prune(plan, options)
     return ApplyReport(history, plan, baseline), current
 
@@ -110,15 +102,15 @@ def _check(report: ApplyReport) -> None:
         raise CommandError("", EXIT_DIFFERENT)
 
 
-def _run(history: History[CommandClient], report: ApplyReport, known: int, options: Options) -> None:
+def _run(history: History, report: ApplyReport, known: int, options: Options) -> None:
     plan = report.plan
     is_atomic = options.is_set("atomic")
     with PlanWatch(history, plan, known) as watch:
         watch.catch_up()
         with watch.lock:
-            refuse(report, list(find_objections(plan, options)))
+            steps.refuse(report, list(find_objections(plan, options)))
         check = partial(_refuse_unfit_plan, history, plan, is_atomic)
-        limits, transactions = preview(history, watch, report, options, check)
+        limits, transactions = steps.preview(history, watch, report, options, check)
         if options.is_set("dry-run"):
             if not report.is_json:
                 report.say(
@@ -128,17 +120,17 @@ def _run(history: History[CommandClient], report: ApplyReport, known: int, optio
                 report.show_result("dry-run", transactions, ())
             return
         if transactions and not options.is_set("yes"):
-            ask(options)
+            steps.ask(options)
         is_guarded = "unchanged-since" in options.given
         writer = PlanWriter(history.client, plan, watch, limits, is_atomic=is_atomic, is_guarded=is_guarded)
-        write_plan(writer, watch, report, transactions)
+        steps.write_plan(writer, watch, report, transactions)
 
 
 def _refuse_unfit_plan(
-    history: History[CommandClient], plan: FilePlan, is_atomic: bool, limits: Limits, transactions: int
+    history: History, plan: FilePlan, is_atomic: bool, limits: Limits, transactions: int
 ) -> None:
     """Raise CommandError if the server's limits would stop the plan halfway."""
-    check_sizes(history, plan, limits)
+    steps.check_sizes(history, plan, limits)
     if is_atomic and transactions > 1:
         raise CommandError(
             f"--atomic allows one transaction, and these changes need {transactions:,}; raise --max-txn-ops "

@@ -38,13 +38,6 @@ BEFORE_ARCHIVE: Final = "they are older than its first base"
 PROBLEMS_MAX: Final = 10
 
 
-def search_archive(
-    history: History, cluster: ClusterChanges, options: Options, limit: int, since_ns: int
-) -> Findings:
-    """Return the newest changes since a time. Raises BackupError, CommandError or EtcdError."""
-    return ArchiveSearch(history, cluster, options, limit, since_ns).run()
-
-
 def _end_of(timeline: TimelineCatalog) -> Mark:
     """Return the position at which the timeline's archived log ends.
 
@@ -62,12 +55,7 @@ class ArchiveSearch:
     """Goes back through the cluster's timelines, base by base. A subclass can collect something else."""
 
     def __init__(
-        self,
-        history: History,
-        cluster: ClusterChanges,
-        options: Options,
-        limit: int,
-        since_ns: int,
+        self, history: History, cluster: ClusterChanges, options: Options, limit: int, since_ns: int
     ) -> None:
         self._history = history
         self._cluster = cluster
@@ -91,6 +79,7 @@ class ArchiveSearch:
         return not self._rows_left
 
     def run(self) -> Findings:
+        """Return the newest changes since `since_ns`. Raises BackupError, CommandError or EtcdError."""
         end = _end_of(self._timeline).revision
         newest = self._cluster.read(self._limit, end, max(end, self._current))
         with refusing_other_history(self._timeline):

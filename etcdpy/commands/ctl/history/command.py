@@ -14,7 +14,7 @@ from etcdpy.tools.history.cluster import ClusterChanges
 from etcdpy.tools.history.keys import History
 lazy from etcdpy.commands.commandline.archive_flags import read_time
 lazy from etcdpy.commands.ctl.client import CommandClient
-lazy from etcdpy.commands.ctl.history.archive import search_archive
+lazy from etcdpy.commands.ctl.history.archive import ArchiveSearch
 lazy from etcdpy.commands.ctl.rollback.archive import archive_errors
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.tools.history.changes import Findings
@@ -46,12 +46,10 @@ def history(arguments: Sequence[str], options: Options) -> None:
         check_complete(found)
 
 
-def _read_archive(
-    past: History[CommandClient], cluster: ClusterChanges, options: Options, limit: int
-) -> Findings:
+def _read_archive(past: History, cluster: ClusterChanges, options: Options, limit: int) -> Findings:
     with archive_errors():
         since_ns = read_time(options, "since") if "since" in options.given else 0
-        return search_archive(past, cluster, options, limit, since_ns)
+        return ArchiveSearch(past, cluster, options, limit, since_ns).run()
 
 
 def _note_earlier_put(cluster: ClusterChanges, found: Findings) -> None:
@@ -81,7 +79,7 @@ def _add_undo_commands(
         found.command = continuing_command(past.client.options, past.selection, target, unchanged_since)
 
 
-def _find_baseline(past: History[CommandClient], cluster: ClusterChanges, found: Findings) -> int | None:
+def _find_baseline(past: History, cluster: ClusterChanges, found: Findings) -> int | None:
     """Return a revision for `--unchanged-since` that `rollback` can read from the cluster.
 
     If the newest change is compacted, use a later revision at which the keys are known to be the same.

@@ -110,12 +110,8 @@ def _author_cells(change: Change) -> list[str]:
     author = change.author
     if author is None:
         return [UNKNOWN] * 3
-    time = ("~" if author.is_approximate else "") + format_time(author.time_ns)
+    time = ("~" if author.is_approximate else "") + time_text(author.time_ns)
     return [time, printable(author.user) or UNKNOWN, printable(author.member) or UNKNOWN]
-
-
-def format_time(time_ns: int) -> str:
-    return time_text(time_ns)
 
 
 def _kind(change: Change) -> str:
@@ -185,7 +181,7 @@ def _fields(change: Change, options: Options) -> dict[str, object]:
     if metadata := read_metadata(change.key, change.value if change.is_put else change.previous):
         fields["object"] = metadata
     if (author := change.author) is not None:
-        fields["time"] = format_time(author.time_ns)
+        fields["time"] = time_text(author.time_ns)
         fields["approximate"] = author.is_approximate
         fields["user"] = author.user or None
         fields["member"] = author.member or None

@@ -10,7 +10,7 @@ from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.commandline.table import columns_text
 from etcdpy.commands.ctl.changes.suggestions import source_flags
 from etcdpy.commands.ctl.client import command_errors, open_quiet_client
-from etcdpy.commands.ctl.history.report import UNKNOWN, check_complete, format_time
+from etcdpy.commands.ctl.history.report import UNKNOWN, check_complete
 from etcdpy.commands.ctl.kube.disks import warn_about_disks
 from etcdpy.commands.ctl.kube.request import kube_command, parse_layout
 from etcdpy.commands.ctl.kube.search import DeletionSearch
@@ -23,6 +23,7 @@ from etcdpy.tools.kube.objects import unreadable_text
 from etcdpy.tools.kube.selection import is_bookkeeping, why_never_restored
 from etcdpy.tools.wording import count_text
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.operations.backup.catalog import time_text
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.tools.history.changes import Findings
 
@@ -142,7 +143,7 @@ def _dependents_text(counts: Counter[str]) -> str:
 
 
 def _time(deletion: Deletion) -> str | None:
-    return format_time(deletion.time_ns) if deletion.time_ns else None
+    return time_text(deletion.time_ns) if deletion.time_ns else None
 
 
 def _footer(

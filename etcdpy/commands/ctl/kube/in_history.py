@@ -91,13 +91,13 @@ def _list_advice(registry: Registry[CommandClient], source: list[str]) -> tuple[
     )
 
 
-def _has_kube_system(registry: Registry[CommandClient]) -> bool:
+def _has_kube_system(registry: Registry) -> bool:
     with suppress(PermissionDenied):
         return registry.read_pair(KUBE_SYSTEM) is not None
     return False
 
 
-def _read_subject(history: History[CommandClient], change: Change) -> tuple[Layout, KubeObject] | None:
+def _read_subject(history: History, change: Change) -> tuple[Layout, KubeObject] | None:
     """Return the object that a change has written or deleted."""
     if not (readings := list(guess_layouts(change.key))):
         return None

@@ -104,9 +104,7 @@ def revert_overwrite(
         )
 
 
-def _find_write(
-    history: History[CommandClient], pair: KeyValue, is_wanted: Callable[[KeyValue], bool]
-) -> int:
+def _find_write(history: History, pair: KeyValue, is_wanted: Callable[[KeyValue], bool]) -> int:
     """Return the revision that replaced the newest wanted version before `pair`; 0 if there is none."""
     with suppress(CompactedError):
         while pair.version > 1:

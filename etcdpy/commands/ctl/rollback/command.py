@@ -3,18 +3,9 @@
 from collections.abc import Sequence
 from contextlib import closing
 
+from etcdpy.commands.ctl.changes import steps
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
-from etcdpy.commands.ctl.changes.steps import (
-    UNCHANGED,
-    ask,
-    before_writing,
-    end_dry_run,
-    open_writing_client,
-    planning_errors,
-    preview,
-    refuse,
-    write_plan,
-)
+from etcdpy.commands.ctl.changes.steps import UNCHANGED
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.kube.in_rollback import EndangeredObjects
 from etcdpy.commands.ctl.rollback.comparison import plan_revert, plan_rollback
@@ -36,7 +27,8 @@ def rollback(arguments: Sequence[str], options: Options) -> None:
     """Restore the selected keys to their state at the target revision, or undo some revisions."""
     selection = parse_selection(arguments, options)
     run = parse_revert(options)
-    with closing(open_writing_client(options)) as client, planning_errors(RollbackReport.restart_advice):
+    advice = RollbackReport.restart_advice
+    with closing(steps.open_writing_client(options)) as client, steps.planning_errors(advice):
         history = History(client, selection)
         with closing(Plan(keeps_replaced_values=options.is_set("diff"))) as plan:
             _run(history, plan, run, options)
@@ -57,25 +49,25 @@ def _run(history: History[CommandClient], plan: Plan, run: RunRevisions | None, 
             endangered = EndangeredObjects(history.client, plan)
         if running := endangered.find_running_manager():
             with watch.lock:
-                refuse(report, [running])
-        limits, transactions = preview(history, watch, report, options)
+                steps.refuse(report, [running])
+        limits, transactions = steps.preview(history, watch, report, options)
         if problem := endangered.find_problem():
             report.warn(problem)
         if options.is_set("dry-run"):
-            end_dry_run(watch, report, transactions, f"{report.command_heading}:\n  {report.command}")
+            steps.end_dry_run(watch, report, transactions, f"{report.command_heading}:\n  {report.command}")
             return
         if transactions:
             if not options.is_set("yes"):
-                ask(options)
-            with before_writing():
+                steps.ask(options)
+            with steps.before_writing():
                 report.say(f"If this is interrupted, continue with:\n  {report.command}\n")
-        write_plan(PlanWriter(history.client, plan, watch, limits), watch, report, transactions)
+        steps.write_plan(PlanWriter(history.client, plan, watch, limits), watch, report, transactions)
 
 
 def _check_losses(history: History[CommandClient], plan: Plan, options: Options) -> None:
     """Raise CommandError if the plan removes values that the user has probably not meant."""
     if history.selection.is_prefix and plan.count(KeyState.PENDING, WriteKind.DELETE):
-        with before_writing():
+        with steps.before_writing():
             check_prefix_end(history.selection.key, plan.replaced_keys(), options)
     if not options.is_set("discard-moved") and (move := find_lost_move(history, plan)):
         raise _moved_error(history, *move)

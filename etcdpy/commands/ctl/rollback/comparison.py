@@ -24,9 +24,7 @@ lazy from etcdpy.tools.changes.revisions import RunRevisions
 lazy from etcdpy.tools.history.evidence import check_selected_keys
 
 
-def plan_revert(
-    history: History[CommandClient], plan: Plan, run: RunRevisions, options: Options
-) -> tuple[Target, int]:
+def plan_revert(history: History, plan: Plan, run: RunRevisions, options: Options) -> tuple[Target, int]:
     """Plan `--revert`. Return the target, and the revision up to which the plan knows all writes."""
     history.check_past("revert", run.last)
     if len(run.spans) > 1:
@@ -42,7 +40,7 @@ def plan_revert(
     return target, current
 
 
-def _plan_spans(history: History[CommandClient], plan: Plan, run: RunRevisions) -> int:
+def _plan_spans(history: History, plan: Plan, run: RunRevisions) -> int:
     current = history.header().revision
     try:
         with before_writing(), Progress("Comparing", in_bytes=False):
@@ -77,9 +75,7 @@ def plan_rollback(history: History[CommandClient], plan: Plan, options: Options)
         return target, baseline, _record_compacted_writes(history, plan, archived)
 
 
-def _plan_from_snapshot(
-    history: History[CommandClient], plan: Plan, baseline: int, options: Options
-) -> Target:
+def _plan_from_snapshot(history: History, plan: Plan, baseline: int, options: Options) -> Target:
     """Compare the snapshot with the baseline. The two may count their revisions independently."""
     selection = history.selection
     with before_writing(), closing(SnapshotClient(options, selection.start, selection.end)) as client:
@@ -98,9 +94,7 @@ def _plan_from_snapshot(
     return Target(revision, notes=tuple(notes))
 
 
-def _check_cluster(
-    history: History[CommandClient], saved: History[CommandClient], revision: int, options: Options
-) -> Iterator[str]:
+def _check_cluster(history: History, saved: History, revision: int, options: Options) -> Iterator[str]:
     """Refuse a snapshot that the cluster's keys do not confirm, or yield a warning if it is allowed."""
     try:
         if check_selected_keys(history, saved, revision):
@@ -120,7 +114,7 @@ def _compare(plan: Plan, thens: Iterator[KeyValue], nows: Iterator[KeyValue]) ->
                 plan.add(key, then, now)
 
 
-def _record_compacted_writes(history: History[CommandClient], plan: Plan, archived: ArchivedKeys) -> int:
+def _record_compacted_writes(history: History, plan: Plan, archived: ArchivedKeys) -> int:
     """Record the writes that a watch can no longer report. Return the revision at which one can take over."""
     end = archived.replay_rest(plan.record, plan.record_differences)
     if history.has(end):
@@ -136,7 +130,7 @@ def _record_compacted_writes(history: History[CommandClient], plan: Plan, archiv
 
 @contextmanager
 def _open_target(
-    history: History[CommandClient], options: Options, revision: int
+    history: History, options: Options, revision: int
 ) -> Iterator[tuple[Target, ArchivedKeys | None]]:
     """Yield the target, and its keys if they come from the archive."""
     if "from-backup" in options.given:

@@ -4,16 +4,8 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from etcdpy.client.errors import CompactedError, PermissionDenied
+from etcdpy.commands.ctl.changes import steps
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
-from etcdpy.commands.ctl.changes.steps import (
-    ask,
-    before_writing,
-    end_dry_run,
-    open_writing_client,
-    planning_errors,
-    preview,
-    write_plan,
-)
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.files.prefixes import check_new_prefix, warn
 from etcdpy.commands.ctl.flags import ANY_PREFIX
@@ -74,10 +66,11 @@ def _parse(arguments: Sequence[str], options: Options, *, is_move: bool) -> Tran
 
 
 def _run(transfer: Transfer, options: Options) -> None:
-    with closing(open_writing_client(options)) as client, planning_errors(TransferReport.restart_advice):
+    advice = TransferReport.restart_advice
+    with closing(steps.open_writing_client(options)) as client, steps.planning_errors(advice):
         history = History(client, transfer.direction[1])
         with closing(TransferPlan(transfer)) as plan:
-            with before_writing():
+            with steps.before_writing():
                 baseline = _compare(history, plan, options)
             report_type = UndoReport if transfer.reverted else TransferReport
             _write(report_type(history, plan, baseline), options)
@@ -175,20 +168,22 @@ def _write(report: TransferReport, options: Options) -> None:
     plan = report.plan
     with PlanWatch(history, plan, report.baseline) as watch:
         watch.catch_up()
-        limits, transactions = preview(
+        limits, transactions = steps.preview(
             history, watch, report, options, lambda limits, _: report.check_sizes(limits)
         )
         if options.is_set("dry-run"):
-            end_dry_run(watch, report, transactions, "Without --dry-run, the command makes these changes.")
+            steps.end_dry_run(
+                watch, report, transactions, "Without --dry-run, the command makes these changes."
+            )
             return
         if transactions and not options.is_set("yes"):
-            ask(options)
+            steps.ask(options)
         if transactions and report.resume_command and not report.is_json:
-            with before_writing():
+            with steps.before_writing():
                 report.say(f"If this is interrupted, continue with:\n  {report.resume_command}\n")
         writer = TransferWriter(history.client, plan, watch, limits)
         try:
-            write_plan(writer, watch, report, transactions)
+            steps.write_plan(writer, watch, report, transactions)
         except CommandError as error:
             if report.outcome != "unknown" or plan.transfer.reverted:
                 raise

@@ -87,9 +87,8 @@ class _Parser:
             self._show_line(token.line)
 
     def _read_value(self, start: Token) -> bytes:
-        if (
-            is_null(start) and start.kind is not TokenKind.NOTHING
-        ):  # in this format, `name:` is an empty value
+        # In this format, `name:` is an empty value and not a null.
+        if is_null(start) and start.kind is not TokenKind.NOTHING:
             raise FileError(start.line, NULL_PROBLEM)
         if start.kind is not TokenKind.MAP:
             return token_bytes(start)
