@@ -30,7 +30,7 @@ lazy from etcdpy.operations.invocation.options import Options
 
 PAGE_KEYS: Final = 1000
 REPORT_SECONDS: Final = 30.0
-# Revisions are merged only if more than this many wait. Until then each gets its own, as with etcdctl.
+# Several revisions share a transaction only if more than this many are waiting. etcdctl never merges them.
 WAITING_REVISIONS_MAX: Final = 16
 
 

@@ -29,7 +29,7 @@ def print_scan(
     """Print the output for `--rev`, or for the newest revision. Raises CommandError.
 
     Args:
-        action: what errors call the work, as a noun and as a verb.
+        action: the word for the work in error messages, such as `dump` or `search`.
         store: writes the output for a revision to a file, and returns a count.
         deliver: receives the complete output instead of standard output.
 

@@ -1,4 +1,4 @@
-"""The changes that lead from the baseline to the target, and the state of each change.
+"""The changes that turn the keys at one revision, the *baseline*, into a wanted state, the *target*.
 
 The changes are stored in a temporary SQLite database, so that memory use stays constant and a later
 compaction cannot remove the old values. The database file is private and is deleted when the process exits.

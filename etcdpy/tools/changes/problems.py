@@ -1,4 +1,4 @@
-"""Finds what would stop a plan halfway: a missing permission, or a lack of space."""
+"""Finds what would stop a plan of writes halfway: a missing permission, or a lack of space."""
 
 from collections.abc import Iterator
 from contextlib import suppress

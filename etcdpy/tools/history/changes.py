@@ -1,4 +1,4 @@
-"""The rows of a history, and a collector whose memory depends only on the number of rows that it keeps."""
+"""The rows that `history` prints, and a collector that keeps only the newest ones in memory."""
 
 from bisect import insort
 from collections import deque

@@ -1,4 +1,4 @@
-"""A pure function that decides which old objects are created, and says why the others are not."""
+"""Decides which deleted Kubernetes objects `kube undelete` creates again, and why it leaves others out."""
 
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -1,4 +1,4 @@
-"""What the user has to do besides an undelete, and a pure function that finds this for Helm's releases."""
+"""Manual steps that must follow `kube undelete`, above all the repair of Helm releases."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

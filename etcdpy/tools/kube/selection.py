@@ -1,4 +1,4 @@
-"""Pure functions that say what belongs to an object, and in which order it is written."""
+"""Finds the Kubernetes objects that belong to a deleted one, the *root*, and the order to write them in."""
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence

@@ -1,4 +1,8 @@
-"""The plan of `cp` and `mv`. Unlike other plans, it writes leases, and can pair each write with a partner."""
+"""The planned writes of `cp` and `mv`.
+
+Unlike other plans, it writes leases. A write can also have a *partner* in the same transaction, such as the
+deletion of a move's source.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass

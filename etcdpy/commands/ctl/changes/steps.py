@@ -1,4 +1,4 @@
-"""The steps that follow the comparison of target and baseline: preview, confirm and write."""
+"""The steps that all writing commands take once they have a plan of changes: preview, confirm and write."""
 
 import sqlite3
 import sys

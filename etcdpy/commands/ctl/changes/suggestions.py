@@ -19,7 +19,7 @@ def cluster_command(
     """Return a command for the selected keys. A key with the byte 0 becomes the prefix before that byte.
 
     Args:
-        options: those of a client.
+        options: a client's options, which include the values of the `ETCDCTL_*` variables.
     """
     words = [
         f"--{name}={value_text(options.values[name])}"

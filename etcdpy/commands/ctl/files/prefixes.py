@@ -49,7 +49,7 @@ def check_names(file: KeyFile, prefix: bytes, options: Options) -> None:
         problem = (
             f"names are put after the prefix, so {result}; this concerns {count_text(len(whole), 'name')}"
         )
-        # The dump of a folder has names that begin with a slash if its keys have two in a row.
+        # A leading slash alone is no mistake: a dump has such names if the keys have two slashes in a row.
         doubles = any(name.startswith(b"/") and name.startswith(file.prefix or b"") for name in whole)
         is_slip = doubles and has_slash and file.prefix != b"/" and not file.is_nested
         if is_slip and not options.is_set(ANY_PREFIX.name):

@@ -1,7 +1,7 @@
 """Reads the newest changes of the selected keys, and their authors, by replaying a backup archive.
 
 A range delete or a revocation names no key, so only a replay shows what it has changed. The search replays
-the log after the newest base, then the log between the base before it and that one, and so on until it has
+the log after the newest *base* (a full snapshot), then the log after the base before it, until it has
 enough rows. It continues in the timeline's ancestors, from each fork. Revisions that the archive lacks are
 read from the cluster if possible, without their authors.
 """

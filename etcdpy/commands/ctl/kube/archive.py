@@ -77,5 +77,5 @@ class _StepSearch(ArchiveSearch):
                 steps.append(step._replace(time_ns=author.time_ns))
 
         replay.apply(header, entries, collect)
-        self._search.add(steps)  # not earlier, because the segment may prove damaged
+        self._search.add(steps)  # add them only now, because the replay may find the segment damaged
         return []

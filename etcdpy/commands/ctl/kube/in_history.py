@@ -18,7 +18,7 @@ from etcdpy.tools.kube.objects import KubeObject, read_managers, recognize, unre
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.tools.history.changes import Change, Findings
 
-# The API server's own records, which have no uid. It writes its address every 10 s.
+# Matches the API server's own records, which are no objects and have no uid. It rewrites one every 10 s.
 _RECORD: Final = re.compile(rb"(.*/)(?:masterleases|peerserverleases|ranges)/[^/]+")
 
 

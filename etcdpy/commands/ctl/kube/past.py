@@ -1,5 +1,6 @@
-"""Finds the moment before a deletion, and copies the objects of that moment.
+"""Copies the Kubernetes objects to undelete as they were at the *moment*, the revision before the deletion.
 
+A *span* is the range of `--revisions`, and its *rows* are the deletions that `kube deleted` lists in it.
 The values go into a private temporary database, so that no later compaction can remove them.
 """
 
@@ -45,8 +46,8 @@ class Past(ABC):
         members: the roots and all that belongs to them, in the order of writing.
         omissions: the rows whose old state the source cannot provide.
         encrypted: the other objects that may belong to a root, but hide their owners.
-        is_partial: the root can have had more dependents than those of the moment.
-        needs_second_run: it got dependents after the moment, and a note says how to add them.
+        is_partial: some dependents of the root may be missing, because they did not exist at the moment.
+        needs_second_run: the root got dependents after the moment, and a note says how to add them.
         revision: the moment; for a span, that of its oldest row.
         deleted_at: the revision at which the root's deletion began; 0 for the newest state of a snapshot.
         source: `history`, `backup` or `snapshot`.

@@ -65,7 +65,7 @@ def revert_mark(registry: Registry[CommandClient], place: Place) -> Iterator[Rem
 def revert_overwrite(
     registry: Registry[CommandClient], place: Place, moment: int, timeline: str
 ) -> Iterator[Remedy]:
-    """Yield the way to set an object back to a moment, or with 0, to undo its last change."""
+    """Yield the command that resets an object to the revision `moment`, or with 0, undoes its last change."""
     pair = registry.read_pair(place)
     if (
         pair is None
@@ -81,7 +81,7 @@ def revert_overwrite(
             "If it stays so, `history` lists the earlier writes:",
             revert_command(history, pair.mod_revision, pair.mod_revision, *flags),
         )
-    # An older version of a claim or volume can be unbound, or have the policy Delete.
+    # Suggest nothing for these: an older claim or volume can be unbound, or have the reclaim policy Delete.
     if place.resource in (*_STORAGE, kinds.NAMESPACES):
         return
     if moment:

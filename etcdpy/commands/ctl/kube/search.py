@@ -20,7 +20,7 @@ lazy from etcdpy.tools.kube.layout import Layout, Place
 
 
 class DeletionSearch(ClusterChanges):
-    """Collects the steps of deletions instead of rows.
+    """Searches the history for *steps*: the writes that mark a Kubernetes object as deleted, or delete it.
 
     Args:
         with_events: also collect the deletions of Events, which outnumber all others.

@@ -21,7 +21,8 @@ def search_snapshot(history: History[CommandClient], search: DeletionSearch) -> 
         row = newest.execute("SELECT pair FROM pairs WHERE key = ?", (key,)).fetchone()
         return KeyValue.FromString(row[0] if row else b"")
 
-    # The records are sorted by revision, so the previous value of a key cannot be looked up in the snapshot.
+    # The snapshot is sorted by revision and cannot be searched by key, so `newest` keeps each key's last
+    # value.
     try:
         with (
             reading_snapshot(history.client.options) as snapshot,

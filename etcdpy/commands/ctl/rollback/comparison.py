@@ -59,7 +59,7 @@ def plan_rollback(history: History[CommandClient], plan: Plan, options: Options)
 
     Return the target, the baseline, and the revision up to which the plan knows all writes.
     """
-    began = history.header().revision  # clients keep writing while an archive is replayed
+    began = history.header().revision  # read this first, so that writes during a long replay are kept
     history.check_past("unchanged-since", options.number("unchanged-since"))
     if "from-snapshot" in options.given:
         baseline = options.number("unchanged-since") or began

@@ -41,7 +41,7 @@ class RollbackReport(PlanReport):
         return CommandError("\n".join(causes)) if causes else None
 
     def find_omissions(self) -> Iterator[Problem]:
-        # Without --revert, a key is only modified by a write during the run, or after --unchanged-since.
+        # Without --revert, only later writes mark a key as modified. Keeping those is no reason to refuse.
         is_revert = "revert" in self.history.client.options.given
         return (problem for problem in self._find_skips() if is_revert or problem.kind == "leased")
 
@@ -61,7 +61,7 @@ class RollbackReport(PlanReport):
             yield Problem("leased", f"{text}; --skip-leased leaves such keys alone")
 
     def _undo_lines(self) -> list[str]:
-        # An unfinished rollback prints only the command that resumes it. The two are easy to confuse.
+        # The undo command is easy to confuse with the one that resumes, so an unfinished rollback omits it.
         is_unfinished = self.plan.count(KeyState.PENDING) or self.plan.count(KeyState.TOO_LARGE)
         return [] if is_unfinished else super()._undo_lines()
 

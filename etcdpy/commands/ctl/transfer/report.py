@@ -192,7 +192,7 @@ class UndoReport(TransferReport):
         return None
 
     def check_sizes(self, limits: Limits) -> None:
-        """Also offer two steps for a move over another value, because its undo writes both values at once."""
+        """Raise CommandError for an oversized change. If it has two values, suggest one command for each."""
         change = find_oversized_change(self.history, self.plan, limits)
         if change is None:
             return
@@ -209,7 +209,7 @@ class UndoReport(TransferReport):
         )
 
     def _conflict_advice(self) -> Iterator[str]:
-        """Yield commands that delete and overwrite nothing. Either name may have the only copy of a value."""
+        """Yield only commands that destroy nothing, as source or destination may have a value's only copy."""
         if not self.plan.changed_key:
             yield self.resume_advice
             return

@@ -141,7 +141,7 @@ def _within_limits(nodes: Iterator[Node], show_line: Callable[[int], None]) -> I
 def _walk(
     tokens: Iterator[Token], opening: Token, folder: bytes, level: int, item_name: Callable[[int], bytes]
 ) -> Iterator[Node]:
-    """Yield all that the open map or list contains, at any depth."""
+    """Yield the nodes of the map or list that `opening` begins, at any depth."""
     if level > LEVELS_MAX:
         raise FileError(opening.line, DEPTH_PROBLEM)
     is_list = opening.kind is TokenKind.LIST
