@@ -121,7 +121,8 @@ async def check_first_start(config: Config, log: Logger) -> None:
         bootstrap.check_no_database(where, _database_files(config, log))
     check_set_aside(config, log)
     config.create_tokens()
-    # A generated certificate names the listen addresses and is kept, so the addresses are checked first.
+    # `ServerTls` may generate a certificate for the listen addresses, which later starts reuse. A wrong
+    # address would stay in it, so the addresses are checked first.
     await check_listen_urls(config)
     urls = (*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_metrics_urls)
     if any(url.is_secure for url in urls):
@@ -135,7 +136,8 @@ async def check_forced_start(config: Config, log: Logger, tls: PeerTls | None) -
     """
     where = bootstrap.layout(config)
     files = wal.RealFiles(unsafe_no_fsync=config.unsafe_no_fsync)
-    Fence(config, files, where.wal_dir).check()  # before the wait for the other voters
+    # A fenced member may not start with this flag. Fail now, before `check_force` waits for the other voters.
+    Fence(config, files, where.wal_dir).check()
     if not force_flag.is_repeated(config, files, where.wal_dir):
         return True
     with explained(where.backend):

@@ -93,7 +93,9 @@ async def _run(
     on_hangup(loop, lambda: None)  # logrotate may send SIGHUP during the start, which must not end it
     where = bootstrap.layout(config)
     crash_note = CrashNote(where.snap_dir)
-    if os.access(where.lock, os.W_OK):  # without our lock file, the directory is new or belongs to etcd
+    # `arm` creates the file in which a crash is recorded for the next start. Without our lock file, the
+    # directory is new or belongs to etcd, so that is left until the start has succeeded.
+    if os.access(where.lock, os.W_OK):
         crash_note.arm()
     # The first member of a new cluster waits here for its peers, so a signal must be able to end the wait.
     starting = loop.create_task(start(config, log, root_password=root_password))

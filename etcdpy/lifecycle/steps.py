@@ -312,7 +312,8 @@ class Server:
         with explained(self._databases.path):
             self._runtime = Runtime(config, self.log, cluster, platform, self._fail)
         self.member = self._runtime.member
-        # If the log writer cannot be created for lack of descriptors or threads, a flush would fail too.
+        # Creating the log writer can fail for lack of descriptors or threads. The final flush of the database
+        # would then fail too, so `_close_files` skips it unless the writer has been created.
         self._may_write = False
         self._shutdown.add(Stop.FILES, self._close_files)
         if config.unsafe_no_fsync:

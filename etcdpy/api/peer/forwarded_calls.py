@@ -34,7 +34,7 @@ REQUESTS_MAX = 1024
 # is greater. More TLS handshakes would burden a leader that is already slow.
 DIALS_MIN = 4
 # A request counts as slow once it takes this much longer than a round trip. For example, it may be waiting
-# for its lease to be revoked.
+# for its lease to be revoked. Each slow request raises the in-flight limit, up to `REQUESTS_MAX`.
 SLOW_S = 0.25
 # Statuses that do not show whether the leader supports batches. 0 means no response.
 _TEMPORARY_STATUSES = frozenset({0, 500, 502, 503, 504})

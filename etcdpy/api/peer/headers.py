@@ -15,11 +15,13 @@ MIN_VERSION = "x-min-cluster-version"
 CLUSTER_ID = "x-etcd-cluster-id"
 PEER_URLS = "x-peerurls"
 RAFT_TO = "x-raft-to"
-# Carries `Database.records_page` (hexadecimal) in snapshot requests. Members of etcd ignore it.
+# In snapshot requests: the page where the database's sorted records start, in hexadecimal. It lets the
+# receiver convert them on arrival. Members of etcd ignore it.
 RECORDS_PAGE = "x-etcdpy-records-page"
 # Header with the sender's history id in hexadecimal, if it has one (see `server.member.history_id`).
 HISTORY_ID = "x-etcdpy-history-id"
-# Header with `Lineage.origin` in hexadecimal, followed by `STRICT` if the sender is strict.
+# Header with the sender's origin in hexadecimal: a digest of the data that it was restored from (see
+# `server.member.origin`). `STRICT` follows if the sender refuses data of another origin, or of none.
 ORIGIN = "x-etcdpy-origin"
 STRICT = ";strict"
 # Marks the responses of a recovered cluster, and lists the cluster ids that it replaces, in hexadecimal.
@@ -30,7 +32,8 @@ HISTORY_ID_MISMATCH = "history ID mismatch"
 _VERSION_DEFAULT = "2.0.0"
 _VERSION = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:[-+].*)?$")
 
-# The first etcd release that supports both kinds of stream.
+# Members send Raft messages over two long-lived HTTP streams, `message` and `msgapp`. This is the first etcd
+# release that supports both.
 OLDEST_STREAM_VERSION = (2, 1)
 
 

@@ -37,9 +37,8 @@ if TYPE_CHECKING:
 # A stream that requires a leader is aborted after this many consecutive checks without a leader. The checks
 # are one election timeout apart, so a single election does not abort the stream.
 LEADERLESS_CHECKS_MAX: Final = 3
-# Streams do not report their end to the two trackers below, and many short ones can end between two checks.
-# So a tracker also drops its ended streams whenever its size exceeds twice that after the last cleanup, plus
-# this number.
+# Streams do not report their end to `TrackedStreams`, and many short ones can end between two checks. So it
+# also drops its ended streams when it has grown to twice its size after the last cleanup, plus this number.
 ENDED_STREAMS_MAX: Final = 256
 # Looking at 100,000 streams would hold up all requests for 20 ms, so each check looks only at this many.
 CHECKED_STREAMS_MAX: Final = 8192
@@ -267,8 +266,9 @@ class Router:
             if metadata and member.state.auth.is_enabled and self._wait_for_token(method, call, data):
                 return
             client = call.client
-            # A client with too many writes in flight has to wait, but reading `method.writes` is slow. These
-            # cheap counters show that most RPCs cannot be affected, so they skip that read.
+            # A write may have to wait, and `_handle_in_turn` decides that. But its access to the attribute
+            # `method.writes` is slow. So it is called only if a wait is possible: other RPCs of the client
+            # are waiting, its writes in flight have used up its share, or memory is short.
             if (
                 client.waiting
                 or client.write_bytes * client.shared.writers >= WRITE_BYTES_MAX

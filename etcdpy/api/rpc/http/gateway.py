@@ -54,7 +54,8 @@ VALUES_MAX = 100_000
 VALUES_PER_TXN_OP = 3 * 16
 # Maximum bytes of JSON produced in one scheduler step.
 SLICE_BYTES = 256 * 1024
-# An abort discards the write buffer. So many spaces push an error text out of it first.
+# If a streamed response fails, we write an error text and abort the connection. The abort discards the write
+# buffer, which may still hold that text. So this many spaces follow the text, to push it out of the buffer.
 ERROR_PADDING_BYTES = 96 * 1024
 
 HTTP_STATUS = {

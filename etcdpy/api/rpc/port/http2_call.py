@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.request_headers import Route
     from etcdpy.api.rpc.port.http2_calls import GrpcConnection
 
-# Each piece of data costs time in the engine, so the stream messages of one event loop iteration are passed
-# to it as one batch. A batch of this size is passed on immediately.
+# Each piece of data costs time in the HTTP/2 engine, so the stream messages of one event loop iteration are
+# passed to it as one batch. A batch of this size is passed on immediately.
 BATCH_BYTES: Final = 16 * 1024
 LARGE_REPLY_BYTES: Final = 16 * 1024
 # One read from the socket can contain thousands of small request messages. A scheduler step delivers at most

@@ -196,8 +196,8 @@ class GrpcConnection:
             if base is None:
                 headers.memo = route
             return route, route.timeout_s
-        # A client sends the time that is left until its deadline, so that header differs in each request. The
-        # other headers are those of `base`, so the route that is cached there can be used.
+        # A client sends the time that is left until its deadline, so that header differs in each request.
+        # `base` holds the other headers and is shared between requests, so its cached route can be used.
         if isinstance(base.memo, Route):
             timeout_s = parse_timeout(field[1])
             if timeout_s is not None:

@@ -96,7 +96,8 @@ class Auth(Service):
         info = auth_info(member, call) if member.state.auth.is_enabled else NO_USER
 
         def find_old() -> bytes:
-            # The duration shows whether the password has matched, and only root may find that out.
+            # The new password is compared with the stored hash, so that setting the same one ends no streams.
+            # The duration of the RPC reveals whether they match, so this is done only for root.
             auth = member.state.auth
             may_compare = auth.is_admin(info) and auth.has_user(request.name)
             return (auth.stored_password(request.name) or b"") if may_compare else b""

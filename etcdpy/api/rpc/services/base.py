@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from etcdpy.server.interfaces.proposals import Done, Response, Result
     from etcdpy.server.space.delete_size import DeletingRequest
 
-# Compiled code looks an imported name up at each use.
+# Code compiled by mypyc looks an imported name up at each use. This `Final` alias avoids the lookup.
 _NO_USER: Final = NO_USER
 
 
@@ -92,7 +92,8 @@ class Service:
             call.fail_with(result.error)
             return
         response = result.response
-        if isinstance(response, EncodedResponse):  # compiled code then calls the method directly
+        # Both branches do the same. But mypyc compiles the first to a direct call, as it knows the class.
+        if isinstance(response, EncodedResponse):
             body = response.SerializeToString()
         else:
             body = b"" if response is None else response.SerializeToString()

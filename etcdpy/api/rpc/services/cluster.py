@@ -40,7 +40,8 @@ class Cluster(Service):
             self.respond(call, MemberListResponse(members=self._member.member_list()), 0)
 
         if decode_request(MemberListRequest, data).linearizable:
-            if self._member.guard.is_halted:  # its list may be out of date, and it cannot catch up
+            # A halted member applies no entries. Its list may be out of date, and it cannot catch up.
+            if self._member.guard.is_halted:
                 self._member.guard.check_serving()
             self._member.confirm_read(partial(run_read, call, read))
         else:

@@ -288,7 +288,7 @@ class LargeResponse:
         try:
             self._take_parts(chunks)
         finally:
-            # If a read fails, `_send_error` counts the chunks before it as sent.
+            # `_send_error` assumes that all chunks taken so far were sent, so write them even after an error.
             self._write(chunks)
 
     def _write(self, chunks: list[list[bytes]]) -> None:

@@ -66,7 +66,9 @@ class LongCalls:
         except InvalidAuthToken:
             return Login()
         login = auth.login_of(info.username)
-        if info.revision == auth.revision:  # an older JWT may be from before a new password
+        # `call.login` keeps identifying the caller after its token has expired. A JWT from an older auth
+        # revision may have been issued before a password change, so it must not get the current login.
+        if info.revision == auth.revision:
             call.login = login
         return login
 

@@ -54,7 +54,8 @@ class Maintenance(Service):
             Method(service + "Status", RpcType.UNARY, self.status, OnLearner.ALWAYS, while_damaged=True),
             Method(service + "Defragment", RpcType.UNARY, self.defragment),
             Method(service + "Hash", RpcType.UNARY, self.hash),
-            # An outvoted member gives its hash, so that the operator can compare. A damaged one gives none.
+            # A member whose data differs from the majority's still returns its hash, so that the operator can
+            # compare. If its database is damaged, the hashing itself fails the call.
             Method(service + "HashKV", RpcType.UNARY, self.hash_kv, while_damaged=True),
             Method(service + "Snapshot", RpcType.SERVER_STREAM, self.snapshot, OnLearner.ALWAYS),
             Method("/etcdpy.Learner/CatchUp", RpcType.UNARY, self.catch_up, OnLearner.ALWAYS),
@@ -155,7 +156,8 @@ class Maintenance(Service):
         self._member.open_snapshot(opened)
 
     def _send_snapshot(self, call: Call, source: SnapshotReader) -> None:
-        # The snapshot also has the entries that were applied while the call waited for it.
+        # The snapshot includes the entries that were applied while the call waited for it. One of them may
+        # have revoked the caller's permission, so check it again.
         try:
             check_admin(self._member, call)
         except AuthError as error:

@@ -125,7 +125,10 @@ class RangeCall(DecodedRange):
             yield Wait.FETCH
             self._began = self._clock()
             rest = self._attempt(read.store)
-        may_share = True  # a read that has waited in vain for an identical request does not share its own
+        # An identical request can end without a response to share, for example if it fails or is too large.
+        # All reads that waited for it then read the same range independently, and bypass the range cache.
+        # `may_share` is False for those reads.
+        may_share = True
         while isinstance(rest, (Admission, SharedList)):
             read.size = self._size
             revision = read.store.revision
@@ -271,7 +274,8 @@ class RangeCall(DecodedRange):
         """Return the wait of a complete response, which is discarded and read again afterwards."""
         self._size = size
         if size <= SMALL_BYTES:
-            # Small responses overtake large reads. With a grant, a range that grew meanwhile would too.
+            # A small response overtakes the large reads that wait. But the range may grow during the wait,
+            # and a grant would then let a large read overtake them. So this read gets no grant.
             self._grant = _NO_GRANT
             return Admission(Need.MESSAGE, size, size)
         self._grant = size

@@ -29,7 +29,8 @@ def may_continue(call: Call, size: int) -> bool:
     A read that waits discards its first step, which is most of the work for one page of a list. If such reads
     waited whenever CPU time is short, they would use more of it, and make yet more reads wait.
     """
-    # A smaller size would be admitted like a small response, but a running read also holds its rows.
+    # Up to `SMALL_BYTES`, the read would be admitted like a small response. But a running read also keeps its
+    # rows in memory, so it always counts as larger than that.
     return call.client.admits(Need.READ, max(size, SMALL_BYTES + 1))
 
 

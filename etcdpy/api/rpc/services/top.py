@@ -23,7 +23,7 @@ lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.api.rpc.services.watch_rights import StreamRights
 
-# Each count has its own tables, and slows all requests down a little.
+# Maximum concurrent Count RPCs. Each has its own tables, and slows all requests down a little.
 COUNTS_MAX: Final = 8
 # Streams and watchers that one step visits. That takes about a millisecond.
 STEP_WATCHERS_MAX: Final = 1024
@@ -72,7 +72,9 @@ class _Count:
         self._duration_s = request.duration_ms / 1000
         self._tables = Tables(Prefixes(request.separator, request.depth))
         self._traffic = call.client.shared.traffic or Traffic(member, service.paths)
-        self._lane = Lane()  # not the client's, because its user may be the one who floods
+        # The caller's user may be the one who floods the member, and our steps would queue behind that work.
+        # So they get a scheduler lane of their own.
+        self._lane = Lane()
         self._timer: asyncio.TimerHandle | None = None
         self._began_at = 0.0
 

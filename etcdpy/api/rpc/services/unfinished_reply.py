@@ -17,7 +17,8 @@ lazy from etcdpy.api.rpc.grpc.errors import RpcError
 _MORE: Final = b"\x18\x01"  # RangeResponse.more = 3, true
 # Field 15, of variable length, which RangeResponse does not have.
 _FILLER_TAG: Final = 15 << 3 | 2
-# `_MORE`, the tag, and a length that is padded to five bytes. Every key-value is longer.
+# A filler starts with `_MORE`, the tag, and a length that is padded to five bytes. Every key-value is longer
+# than this, so a filler always fits in its place.
 _FILLER_HEAD_BYTES: Final = 8
 _ZEROS_BYTES: Final = 128 * 1024
 

@@ -46,8 +46,9 @@ PENDING_BYTES_MAX: Final = 1024 * 1024
 # All watches of a stream may get an event at the same moment, and then even a fast client has many unsent
 # bytes. While memory is plentiful and there is no backlog, the limit is therefore this much for each watch.
 PENDING_BYTES_PER_WATCH: Final = 256 * 1024
-# Each queued response costs our gRPC proxy time, however small it is. A watcher that is refused gets several
-# revisions in one response later, which the proxy splits for its clients. So its limit is low.
+# The limit if the client is our gRPC proxy. Each response costs the proxy time, however small it is. With a
+# low limit, `deliver` refuses events sooner, and the hub later sends several revisions in one response. The
+# proxy splits that for its clients.
 PROXY_PENDING_BYTES_MAX: Final = 128 * 1024
 # etcd's estimate of gRPC's per-message overhead. Responses larger than `max_request_bytes` plus this are
 # fragmented.
