@@ -23,7 +23,7 @@ _ID_TAG = 0x08
 def parse(data: bytes) -> Request | None:
     """Decode an entry's data as a v2 request. Return None if it has another format."""
     if not data or data[0] != _ID_TAG:
-        return None  # v3 requests do not use this field.
+        return None  # A v2 request starts with its ID, which is field 1. v3 requests do not use that field.
     try:
         request = Request.FromString(data)
     except DecodeError:

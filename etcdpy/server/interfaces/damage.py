@@ -82,7 +82,7 @@ class PhaseTrigger(Enum):
 
 
 # Every permitted transition: phase -> cause -> next phase. `Damage.move` enforces it. Nothing leads out of
-# the halted phases: a new database comes with a new machine.
+# the halted phases, because a replacement database gets a new `Damage` object.
 TRANSITIONS: Final[dict[Phase, dict[PhaseTrigger, Phase]]] = {
     Phase.HEALTHY: {
         PhaseTrigger.FINDING: Phase.DAMAGED,

@@ -51,11 +51,12 @@ LATE_HEARTBEATS: Final = 2
 # held back while more than this many operations are queued behind the running flush.
 OVERLOAD_OPERATIONS: Final = scale_to_memory(40_000, 400_000)
 # The same limit for bytes. Entries stay in memory until a flush allows a Raft snapshot, and a restart loads
-# them again, so both would grow for as long as a flush stalls.
+# them again. Without this limit, they would pile up for as long as a flush stalls.
 OVERLOAD_BYTES: Final = scale_to_memory(2 << 20, 24 << 20)
 # A follower can limit its memory only by dropping appends, which the leader has to send again. So it does
-# that only at this higher limit. Above it, a leader that has stalled or halted also holds back forwarded
-# writes, until another member leads.
+# that only at this higher limit. Writes that followers forward can fill a leader's memory too, so above this
+# limit they are delayed briefly. If the leader is also stuck (`_FlushMonitor.is_stuck`), it does not append
+# them at all, and keeps them for the next leader.
 OVERLOAD_BYTES_OF_FOLLOWER: Final = scale_to_memory(3 << 20, 128 << 20)
 # Work that blocks the event loop for longer than this is logged.
 BLOCKED_S: Final = 0.1
@@ -238,18 +239,19 @@ class RaftLoop:
         """
         member = self._member
         member.skipped_ticks += 1
-        # A forwarded proposal claims nothing about this disk. After the save, its client may be long gone.
+        # A proposal that is held until the save ends may reach the leader long after its client has given up.
+        # Unlike the other held messages, it does not claim that anything is on disk, so send it now.
         held = self._held_messages
         if proposals := [message for message in held if message.type is MessageType.PROP]:
             self._held_messages = [message for message in held if message.type is not MessageType.PROP]
             self._transport.send(proposals)
-        # Reads time out only once they are in a round, and rounds normally begin in a turn. There are no
-        # turns during the save, so the reads would wait without a limit.
+        # A read can time out only after it has joined a round, which is one request for a read index. Rounds
+        # normally begin in `_run_turn`, which cannot begin one during the save. So begin one here.
         self._request_read_index(member.reads.next_round(now))
         if not member.is_leader:
             # A new leader is normally reported by the next `Ready`, which cannot come during the save.
-            # Keep-alives would wait for it until their leases had expired, although they can be forwarded
-            # now.
+            # Lease keep-alives would wait for that report until their leases had expired. So report the
+            # leader here, which lets them be forwarded now.
             member.state.lessor.demote()
             member.reads.end_leader_checks()
             self._peers.calls.leader_changed(member.leader_id)

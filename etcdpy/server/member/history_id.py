@@ -64,7 +64,7 @@ class HistoryId:
         self.foreign: dict[int, int] = {}
         self.on_learned: Callable[[], None] = lambda: None
         self._peers: dict[int, Lineage] = {}
-        self._has_request = False  # whether the log had one at startup
+        self._has_request = False  # whether the log had a request (a normal entry with data) at startup
         self._has_bootstrap = False  # whether the log began with the initial members at startup
         self._restored_voters = 0  # the size of the restored cluster, if the log starts at a restore
         self._has_own_origin = False  # whether the origin is the digest of this member's database
@@ -99,7 +99,8 @@ class HistoryId:
     def _is_newly_restored(self) -> bool:
         return self._has_own_origin and self.is_deriving and not self.value
 
-    # Startup. A directory that is copied over an older one keeps the older one's files.
+    # Startup. A data directory that is copied over an older one keeps the older one's files. So the stored ID
+    # and origin may belong to other data, and must be verified.
 
     def verify(self, log: Iterable[Entry]) -> None:
         """Discard the stored ID unless it matches `log`. The log must start at the bootstrap or restore."""
@@ -123,7 +124,8 @@ class HistoryId:
         self._restored_voters = restored_voters
         if of_database:
             self._origin.learn(of_database)
-        # After the first request, a repair may have replaced the restored database.
+        # The database shows no origin, so the stored one may be stale. But after the first request, a repair
+        # may have replaced the restored database. A restored member then keeps the stored origin.
         elif not restored_voters or (of_database is not None and not self._has_request):
             self._origin.discard()
         self._has_own_origin = bool(self._origin.value) and of_database != NO_ORIGIN
@@ -172,8 +174,8 @@ class HistoryId:
         if peer != previous:
             self._predecessors.discard(member_id)
         if peer.is_strict and peer.origin and before.origin is None and self._restored_voters:
-            # An earlier release or etcd has restored this member. Without an origin, it would be refused if
-            # it applied the first request before that peer does.
+            # This member was restored by etcd or an earlier release, so it has no origin. If it applied the
+            # first request before the peer does, the peer would refuse it. So adopt the peer's origin.
             self._origin.learn(peer.origin)
         if not self.refuses(peer):
             self.foreign.pop(member_id, None)

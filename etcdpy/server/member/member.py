@@ -60,7 +60,7 @@ if TYPE_CHECKING:
 # Proposals pile up while there is no leader, or while the member is behind. Above this many bytes that Raft
 # has not accepted yet, new proposals are rejected.
 WAITING_BYTES_MAX: Final = 128 << 20
-# Compiled code looks an imported name up at each use.
+# Code compiled by mypyc looks up an imported name at each use. A `Final` in this module avoids that.
 _NO_USER: Final = NO_USER
 
 

@@ -21,9 +21,10 @@ from typing import NamedTuple
 
 # The file in the WAL directory.
 ORIGIN_NAME = "origin"
-# The row in the IDENTITY bucket of a restored database. It ties the file to the data.
+# The row in a restored database's IDENTITY bucket that also stores the origin. It shows whether the file
+# belongs to this data.
 RESTORED_KEY = b"restored-content"
-# Another row there, if the restore has kept the snapshot's revision.
+# A row in the same bucket. It exists if the restore kept the snapshot's revision instead of raising it.
 UNBUMPED_KEY = b"restored-without-bump"
 ORIGIN_BYTES = 8
 NO_ORIGIN = 0

@@ -51,7 +51,8 @@ lazy from etcdpy.state.mvcc import Store
 
 type Checked = Callable[[Exception | None], None]
 
-# A nested Txn may have 100,000 keys, and only those of its first step have been fetched.
+# A nested Txn may have 100,000 keys, and only the first ones have been prefetched from the disk. So a request
+# with more keys than this is checked in steps.
 KEYS_AT_ONCE = 256
 
 HALTED = (
@@ -191,7 +192,8 @@ class DamageGuard(Guard):
             try:
                 current[key] = state.backend.get(Bucket.INDEX, key)
             except READ_ERRORS as error:
-                state.backend.explain(error)  # allows more reads
+                # After a failed read, LMDB refuses all reads in that transaction. `explain` starts a new one.
+                state.backend.explain(error)
                 unreadable.append(key)
         self._entries = {key: self._entries.get(key, entry) for key, entry in current.items()}
         return dict.fromkeys(unreadable) | {
@@ -203,7 +205,9 @@ class DamageGuard(Guard):
         member = self._member
         damage = member.state.damage
         store = member.state.store
-        if store.backend.is_cold and not is_permitted():  # its pages have not been fetched
+        # A *cold* database is too large for the page cache. Its pages are prefetched only for a permitted
+        # request, so checking any other request would read from the disk.
+        if store.backend.is_cold and not is_permitted():
             done(None)
             return
         values, compared, written, returned = ranges_read(request)
@@ -258,8 +262,9 @@ class DamageGuard(Guard):
         steps = chain.from_iterable(store.check_values(*key_range) for key_range in valued)
         if not state.damage.is_found:
             keys = [(key, range_end) for key, range_end in keys if range_end]
-        # A scan notices a damaged row at the borders of each page, and during the apply that would halt the
-        # member. So read all pages now, and the first one of each range, which may begin inside another.
+        # A scan reads the index in pages, and checks the rows at the borders of each page. Damage that it
+        # finds while the write is applied would halt the member. So read all pages now. A range that begins
+        # inside another one has a border of its own, so also read the first page of each range.
         first_pages = (PIECE_ROWS_MIN + store.count_rows(key, end, 1) for key, end in keys if end)
         unread = sorted(set(_without_overlaps(keys)).difference(valued))
         all_rows = (1 for key_range in unread for _ in store.index_rows(*key_range))

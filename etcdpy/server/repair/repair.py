@@ -91,10 +91,11 @@ class Repair:
         self._source = 0
         # The members that were asked, and have reported no fault since. An earlier source may still finish.
         self._asked: set[int] = set()
-        self._refused_index = 0  # of the latest database from any other member
+        # The index of the latest database that was refused because it had not been requested from its sender.
+        self._refused_index = 0
         self._failures = FailedTransfers()
-        # The index that a source must have applied, and since when. It does not follow each applied entry,
-        # because then all other members would seem to be behind.
+        # (when it was set, the index that a source must have applied). If the index rose with each entry that
+        # this member applies, all other members would seem to be behind. So it stays fixed between polls.
         self._wanted: tuple[float, int] | None = None
         self._poll_at = 0.0
         self._received_at = 0.0
@@ -120,7 +121,9 @@ class Repair:
             self._fail_requests()
         if member.state.damage.is_healthy:
             self._forget()
-        elif not self._has_log():  # what this member acknowledges would be lost at its next start
+        elif not self._has_log():
+            # The WAL files have been deleted. Entries that this member acknowledges to the leader would be
+            # lost at its next start, so it must stop.
             member.fail("cannot repair the database", wal.WalError("the log was removed too"))
         elif self.received is not None:
             self._maybe_install(self.received, now)
@@ -128,7 +131,8 @@ class Repair:
             self._is_polling = True
             self._wanted = self._wanted or (now, self._oldest_index())
             if member.state.damage.is_halted and len(member.state.membership) > 1:
-                # Otherwise a restarted member would use a damaged index until a pass finds the damage again.
+                # After a restart, the member would use a damaged key index until the background scrubber
+                # finds the damage again. So make the next start check the whole database first.
                 self._databases.check_at_next_start(member.state.damage.findings[0].reason)
             self._calls.fetch_health(self._wanted[1], self._polled)
 
@@ -184,7 +188,8 @@ class Repair:
             peer: report.stall_s for peer, report in reports.items() if report and report.stall_s is not None
         }
         if damage.is_undecided and not damage.is_found:
-            # It stays the leader, because an opponent that runs etcd would copy its data to the others.
+            # This member's data differs from a peer's, and it is not known which is right. If that peer runs
+            # etcd and became the leader, it would copy its data to the others. So do not hand over.
             self.obstacle = UNDECIDED
             return
         self._maybe_hand_over(health, stalls_s)
@@ -298,7 +303,9 @@ class Repair:
         if not self.is_pulling:
             member.state.damage.move(PhaseTrigger.PULL)
             self._wanted = (member.clock(), self._oldest_index())
-        member.state.lessor.demote()  # a leader that could not hand over would miss revocations
+        # This member applies no entries while it waits for the database, so it would miss lease revocations.
+        # If it could not hand over the leadership, it must therefore stop managing leases.
+        member.state.lessor.demote()
         self._asked.add(self._source)
         self._calls.request_database(self._source, self._oldest_index(), partial(self._failed, self._source))
 

@@ -33,7 +33,8 @@ FULL_FILE_SHARE_MIN = 0.1
 CHECK_S = 1.0
 # How long a defragmentation must stay due before it starts, because new writes may refill the free pages.
 SETTLE_S = 10.0
-# It is urgent if it would end NOSPACE, or lower the use of the quota from 90 % to below 80 %.
+# The same wait for an urgent defragmentation: one that would end the NOSPACE alarm, or lower the use of the
+# quota from 90 % to below 80 %.
 URGENT_SETTLE_S = 2.0
 # Delay between the staggered start times of two members.
 TURN_S = 1.0

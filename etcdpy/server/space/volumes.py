@@ -247,7 +247,9 @@ class VolumeMonitor:
             log_room += wal.available_bytes // segment * segment
             writable = min(room // FILE_FACTOR, log_room)
         writable = min(writable, (history_room - unwritten) // FILE_FACTOR)
-        if self._alarm.cause is AlarmCause.VOLUME:  # a defragmentation flushes first, and may use the reserve
+        if self._alarm.cause is AlarmCause.VOLUME:
+            # During the alarm, a defragmentation may use the reserve. It flushes pending writes before it
+            # starts, so it need not leave space for them either.
             backend.keep_free(0)
             self._copy_gives_way = False
         else:

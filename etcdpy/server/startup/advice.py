@@ -15,7 +15,8 @@ from etcdpy.foundation.systems.shells import POSIX_SHELL
 lazy from etcdpy.server.startup.fence import FenceCause
 
 _RECOVER = "etcdpyutl recover"
-# Both `way_out` and the advice about a damaged log have these words.
+# These words show that a text recommends a recovery from this member's own data. Both the text of `way_out`
+# and the advice about a damaged log contain them.
 _FROM_OWN_DATA = "what is intact"
 _PUT_BACK = "put member/snap/db back if it was moved away"
 

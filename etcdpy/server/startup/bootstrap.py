@@ -222,7 +222,8 @@ def check_data_directory(config: Config, log: Logger) -> None:
     try:
         with where.backend.open("rb") as file:
             head = file.read(HEAD_BYTES)
-    except FileNotFoundError, NotADirectoryError, PermissionError:  # the last is reported when it is opened
+    except FileNotFoundError, NotADirectoryError, PermissionError:
+        # A PermissionError is reported later, when the database is opened.
         return
     except OSError as failure:
         if is_unreadable(failure):  # reported as damage when it is opened
@@ -509,8 +510,9 @@ def _open_backend_at(databases: Databases, snapshot_index: int, identity: Identi
         backend = databases.open()
     if backend.consistent_index < snapshot_index:
         index = backend.consistent_index
-        # A recovered database has a low index, so beside the WAL from before the recovery it looks outdated.
-        # A repair would then replace the recovered data. So report the mismatch of the IDs first.
+        # A database from a recovery has a low index, so it looks outdated if the WAL is still the one from
+        # before the recovery. A repair would then replace the recovered data. So first check that the
+        # database and the WAL have the same member and cluster IDs.
         with suppress(BackendCorrupt):
             if _origin_of(backend):
                 _check_identity(identity, backend, where)

@@ -18,7 +18,8 @@ from etcdpy.storage.wal.recovery import read_metadata
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 
-# Files in the WAL directory. The marker holds a `FenceCause` as JSON, or nothing.
+# Files in the WAL directory. The first is the marker, which holds a `FenceCause` as JSON or is empty.
+# `operations.fencing.files` reads and writes the other two.
 FENCED_NAME = "fenced"
 RECORD_NAME = "recovery"
 EXEMPTIONS_NAME = "exemptions"
@@ -80,7 +81,8 @@ class Fence:
     def mark(self, log: Logger, cause: FenceCause) -> BootstrapError:
         """Create the marker durably, and return the error that explains the fence."""
         try:
-            wal.replace_file(self._files, self._path, b"")  # this needs no block of a full disk
+            # The disk may be full. An empty file needs no data block, so create the marker empty first.
+            wal.replace_file(self._files, self._path, b"")
         except OSError as error:
             log.warn("failed to mark this member as fenced; do not restart it", error=error)
         with suppress(OSError):

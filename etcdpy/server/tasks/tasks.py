@@ -50,7 +50,7 @@ HOUSEKEEPING_S: Final = 1.0
 ALERT_S: Final = 2.0
 # A member is not quiet if it has written this much log since the last housekeeping.
 QUIET_BYTES_MAX: Final = 256 * 1024
-# Housekeeping runs at least this many times in each period that a flag sets for one of its tasks.
+# Flags set the period of some housekeeping tasks. Housekeeping runs at least this many times per period.
 RUNS_PER_PERIOD_MIN: Final = 5
 
 
@@ -236,7 +236,8 @@ class BackgroundTasks:
         if not self._member.is_stopped and not self._member.state.damage.is_halted:
             now = self._member.clock()
             if self._member.state.damage.applies_entries:
-                # Clients come before the next tick, and only a voter limits their writes to its free space.
+                # Only a voter limits writes to its free space. A new member can become a voter between two
+                # ticks, and would accept any amount of writes until the next one. So update the limit now.
                 self.space.volumes.tick(now)
             self.publishing.maybe_publish()
             self._versions.tick(now)

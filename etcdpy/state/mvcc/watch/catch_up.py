@@ -31,14 +31,16 @@ if TYPE_CHECKING:
 LARGE_PASSES_MAX: Final = 4
 # A pass for a single key costs about as much as reading this many revisions.
 KEY_PASS_REVISIONS: Final = 64
-# A rest lasts this long for each row since the last one began, which is many times the cost of reading it.
+# A rest lasts this long for each row that long passes have read since the previous rest began. That is many
+# times the cost of reading the row.
 REST_S_PER_ROW: Final = 0.0001
-# Waiting helps only if others arrive. So a rest lasts at most this long for each watcher that the last one
-# has gathered. That is the mean wait of a lagging watcher in etcd.
+# A rest helps only if more watchers arrive during it. So it lasts at most this long for each watcher that
+# waited in the previous rest. This value is the mean wait of a lagging watcher in etcd.
 REST_S_PER_WATCHER: Final = 0.05
 REST_S_MAX: Final = 1.0
-# A rest can gather 10,000 watchers, and releasing a cohort for each would stall the member for 50 ms. So
-# those that start within a block of this many revisions share one.
+# A *cohort* is a set of watchers that move through the history together. A rest can gather 10,000 watchers,
+# and releasing one cohort per watcher would stall the member for 50 ms. So watchers that start within the
+# same block of this many revisions share a cohort.
 RESTING_REVISIONS: Final = 64
 
 
@@ -197,7 +199,8 @@ class CatchUp:
         """Return the oldest revision from which the waiting cohorts can read."""
         oldest = self._source.store.compact_revision
         if self._cohorts.revisions[0] <= oldest:
-            # A compaction is announced at once, but removes no record that a hold still protects.
+            # `compact_revision` rises as soon as a compaction starts. But a lagging watcher may have a
+            # *hold*, which keeps the compaction from removing the records that the watcher needs.
             for hold in self._watchers.holds:
                 if not hold.is_broken:
                     oldest = min(oldest, hold.revision)

@@ -140,8 +140,10 @@ class Outbox:
         self.on_backlog = on_backlog
         self.on_pause: Callable[[], None] | None = None
         self._paused: dict[WatcherGroup, _Pause] = {}
-        self._recent: dict[WatcherGroup, int] = {}  # the revisions of large groups during this `PAUSE_S`
-        self._last: dict[WatcherGroup, _Batch] = {}  # of those queued since the last progress request
+        # For each large group, the number of revisions that it has had during the current `PAUSE_S`.
+        self._recent: dict[WatcherGroup, int] = {}
+        # Each group's newest batch, among those added since the last progress request.
+        self._last: dict[WatcherGroup, _Batch] = {}
         self._queue: deque[_Batch | _ProgressCheck] = deque()
         self._awaited: _Batch | _ProgressCheck | None = None  # see `blocks_catch_up`
         self.is_sending = False
@@ -244,7 +246,8 @@ class Outbox:
         self._recent = {}
         for group, pause in ended.items():
             revisions = pause.earlier + pause.revisions
-            # A writer that waits for the events adds only one revision, and a pause would just slow it down.
+            # A writer that waits for its events before it writes again adds only one revision per pause.
+            # Another pause would just slow it down.
             is_heavy = pause.revisions > 1 and revisions * len(group.watchers) > HEAVY_RESPONSES
             if is_heavy and self._find_backlog(group, revisions):
                 self._pause(group)
@@ -370,7 +373,8 @@ class Outbox:
                     watcher.connection.step = self._step
                     self._step_connections += 1
             elif watcher.state is not WatcherState.CLOSED:
-                # The watcher goes back to this batch, which a hold from a later deferral does not cover.
+                # The watcher must read this batch from the store. If it was deferred at a later revision, it
+                # has a *hold*, which delays compactions. That hold does not cover this batch, so release it.
                 self._watchers.release_hold(watcher)
                 self._states.move(watcher, WatcherTrigger.REFUSED, batch.first_revision)
         self.delivered_events += len(events) * accepted

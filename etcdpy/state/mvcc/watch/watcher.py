@@ -39,7 +39,7 @@ class WatcherTrigger(IntEnum):
     START_IN_FUTURE = auto()
     DEFERRED = auto()  # a revision that it may need has too many events or watchers for one step
     SNAPSHOT = auto()  # the store was replaced by a snapshot with revisions that the watcher may need
-    SPARED = auto()  # its cohort has ended at a revision that it does not need
+    SPARED = auto()  # the watchers catching up with it need a compacted or damaged revision, but it does not
     CAUGHT_UP = auto()  # it has received all of its missed revisions
     COMPACTED = auto()  # its next revision is compacted
     UNREADABLE = auto()  # it needs a damaged record
