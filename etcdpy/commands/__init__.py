@@ -18,5 +18,6 @@ Start with `cli.py` for the server, or with the command table in `ctl/commands.p
 
 from etcdpy.foundation.standard_streams import open_missing_streams
 
-# Every program imports this package first, so no library has opened a file yet.
+# If standard input, output or error is closed, the next file to be opened gets its descriptor. Prevent that
+# here: every program imports this package first, so no library has opened a file yet.
 open_missing_streams()

@@ -55,7 +55,8 @@ async def store_peer_url(config: Config, password: str, members: Sequence[str]) 
     """Store this member's `https` peer URL. Raises ConfigError."""
     api = ClusterApi(config, password)
     try:
-        # The member reads the URL from its own log, and has the entry there when it responds.
+        # The member reads its peer URL from its own log. So send the update to this member: when it responds,
+        # its log has the entry.
         own = await _ask(api, config.advertise_client_urls)
         assert own.view is not None
         names = [record.name or f"{record.id:x}" for record in own.view.members]

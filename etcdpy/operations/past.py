@@ -203,7 +203,8 @@ class ArchivedKeys:
         self._verify = verify
         self._lineage = lineage
         self._workspace = ExitStack()
-        self._path = lineage.path_to(moment)  # ends with the timeline of the replay, unless that is the own
+        # The ancestor timelines, back to the one that is replayed. Empty if the cluster's own is replayed.
+        self._path = lineage.path_to(moment)
         self._reopen(lineage.timeline_at(moment), moment)
         self._saved = sqlite3.connect("")  # a private file that is deleted with the process
 
@@ -225,7 +226,8 @@ class ArchivedKeys:
         if timeline is self.replay.timeline:
             try:
                 continue_replay(self.replay, revision, Progress)
-            except DamagedError:  # a later base may lead past the gap
+            # The log has a gap, but a later base snapshot may begin after it.
+            except DamagedError:
                 self._reopen(timeline, moment)
         else:
             self._reopen(timeline, moment)

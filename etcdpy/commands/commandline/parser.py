@@ -220,7 +220,8 @@ def parse(root: Command, argv: Sequence[str], *, by_prefix: bool = False) -> Inv
     command = path[-1]
     inherited = [flag for group in path[:-1] for flag in group.flags]
     flags = [*command.flags, *inherited, help_flag(command)]
-    # Only the etcdctl of API v2 has `--version`, and a script can detect it so. Under etcd's names it fails.
+    # Only the etcdctl of API v2 has `--version`, so a script may use the flag to detect that API. It must
+    # therefore fail if we run under the name `etcdctl` or `etcdutl`.
     version = None if etcd_program_name() else command.child("version")
     if version is not None:
         flags.append(Flag("version", False, version.short))
@@ -396,7 +397,7 @@ def _parse_flag(flags: Sequence[Flag], word: str, remaining: list[str]) -> tuple
 
 def _unknown_command(group: Command, typed: str) -> UsageError:
     """Return the error for a word that is not a subcommand of `group`."""
-    # After one of our groups, the word is often the URL of an archive.
+    # After a group that only etcdpy has, the word is often an archive's URL, which may contain a password.
     shown = printable(hide_in_setting(typed)) if group.is_addition else typed
     elsewhere = find_program([*group.path.split()[1:], typed])
     advice = f"\n\n{elsewhere}\n" if elsewhere else _suggestions(group, typed)

@@ -72,7 +72,8 @@ def claim_volume(
     """Raise ConfigError unless the volume is this clone's. Unless `is_check`, record its use in both."""
     project = environment.get(VOLUMES_OF)
     try:
-        if not project or not is_directory(MEMORY):  # another Compose file than ours sets up neither
+        # Only our Compose file sets the variable and mounts the directory. With another, skip the check.
+        if not project or not is_directory(MEMORY):
             return
         memory = Memory.read(MEMORY)
         marks = _read_ids(volume / CLONE_MARK)

@@ -139,7 +139,8 @@ class ComposeMember:
         config.follows_root_password = True
         if password and self.peer_scheme == "http" and not self._is_check:
             legacy.keep_stored_password(config, password)
-        # A plain cluster of 0.9.0 ran as root, and its override file may mount files that only root can read.
+        # A cluster of 0.9.0 without TLS ran as root, and its Compose override file may mount files that only
+        # root can read. So a member whose peer URL is still `http` keeps running as root.
         if is_strict and os.geteuid() == 0:
             _become_member_user(config)
 
@@ -149,7 +150,8 @@ def _client_schemes(setting: str) -> tuple[str, ...]:
     word = setting.strip().lower()
     if word in YES:
         return ("https",)
-    # With any value, `etcdctl` in the container has the CA and uses TLS. So `false` must serve TLS too.
+    # If the variable has any value, even `false`, the Compose file gives the CA to `etcdctl` in the
+    # container, which then uses TLS. So `false` must serve TLS too.
     if word == "optional" or word in image_variables.NO:
         return ("http", "https")
     if word:

@@ -140,7 +140,8 @@ class RemoteSource:
         timeout_s = self._access.hash_timeout_s if is_hash else self._timeout_s
         caller = self._caller.with_metadata(self._metadata(token))
         try:
-            # A member that has stepped aside would refuse a hash again and again until the timeout.
+            # A member whose data is damaged or wrong refuses a hash with an error that invites a retry. The
+            # retries would go on until the timeout, so send a hash request only once.
             return run_sync(
                 caller.call(rpc, request, timeout=timeout_s, repeatable=False if is_hash else None)
             )
@@ -203,7 +204,7 @@ class RemoteSource:
         flag = contact.metrics.flags.get("client-cert-auth") if contact.metrics else None
         if flag in ("true", "false"):
             return replace(port, needs_certificate=flag == "true")
-        # With TLS 1.2, a rejected client never completes the handshake.
+        # With TLS 1.2, a rejected client never completes the handshake, and `stranger` is then None.
         stranger = self._access.port_without_certificate(self.url)
         return replace(port, needs_certificate=stranger is None or stranger.needs_certificate)
 

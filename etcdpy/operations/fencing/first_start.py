@@ -82,9 +82,11 @@ async def check_premise(
 async def exchange(client: HttpClient, url: str, own: MemberReport) -> MemberReport | None:
     """Send this member's report to a peer URL. Return the other member's, with that URL, if it has one."""
     if own.record is not None:
-        own = replace(own, record=replace(own.record, logs=()))  # these can exceed the limit of a request
+        # The record's logs can exceed the size limit of a request, so leave them out.
+        own = replace(own, record=replace(own.record, logs=()))
     with suppress(OSError, ValueError):
-        # The client repeats only a GET if a pooled connection turns out to be closed.
+        # A pooled connection may turn out to be closed, and the client then retries only a GET. So use GET,
+        # although the request has a body.
         response = await client.request("GET", url, REPORT_PATH, codec.dump_report(own), seconds=TIMEOUT_S)
         return replace(codec.load_report(response.body), peer_urls=(url,))
     return None

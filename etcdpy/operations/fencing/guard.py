@@ -29,7 +29,8 @@ lazy from etcdpy.operations.fencing.records import Record
 lazy from etcdpy.server.runtime import Runtime
 lazy from etcdpy.storage import wal
 
-# Each question decodes the end of the log. A member that has had a leader asks only for the report.
+# Pauses between requests to a peer, because checking each response decodes the end of our log. A member that
+# has had a leader can no longer be fenced. It asks only to report the other cluster, so it pauses longer.
 PAUSE_S: Final = 0.5
 SERVING_PAUSE_S: Final = 2.0
 PAUSES_PER_ADVICE: Final = 60  # how often a fenced member repeats its advice
@@ -77,7 +78,8 @@ class Guard:
 
     def confirm_joined(self) -> None:
         """Remove the mark of `--set-aside`. Call this when the member has published its attributes."""
-        self._tasks.append(asyncio.create_task(self._ask_peers()))  # a new member knew none at its start
+        # A new member knew no peers when it started, so ask them now.
+        self._tasks.append(asyncio.create_task(self._ask_peers()))
         if files.is_set_aside(self._layout):
             self._store(lambda: files.remove_set_aside(self._file_system, self._layout))
 
@@ -130,7 +132,8 @@ class Guard:
             with suppress(TimeoutError):
                 # Until the log is applied, the list of members may lack the one that was recovered.
                 await asyncio.wait_for(result_of(member.when_caught_up), TIMEOUT_S)
-            if member.history_id.value:  # no record names a cluster that is only being founded
+            # A cluster without a history id is still bootstrapping, so no recovery can have replaced it.
+            if member.history_id.value:
                 await self._ask_peers()
         finally:
             self._has_asked_peers = True
@@ -205,7 +208,8 @@ class Guard:
 
     def _outlive(self, cluster_ids: Iterable[int]) -> None:
         self._exemptions = self._exemptions._replace(outlived=self._exemptions.outlived.union(cluster_ids))
-        if self._exemptions != self._stored_exemptions:  # also after a failure: the next start is too late
+        # The next start needs the exemptions on disk. So retry a write that has failed, even if no id is new.
+        if self._exemptions != self._stored_exemptions:
             self._store(self._write_exemptions)
 
     def _write_exemptions(self) -> None:

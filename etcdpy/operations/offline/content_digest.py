@@ -55,10 +55,12 @@ class ContentDigest:
     def _revision(self) -> int:
         """Return the revision that the store will have."""
         last = self._backend.last(Bucket.KEY)
-        if self._bump:  # it replaces the scheduled compaction
+        # A bump overwrites the revision of the scheduled compaction, so only the finished one counts.
+        if self._bump:
             bumped = self._bump + (0 if last is None else main_of(last[0]))
             return max(bumped, stored_revision(self._backend, FINISHED))
-        # Older versions of etcd also compact the newest record if it is a tombstone.
+        # Older versions of etcd also compact the newest record if it is a tombstone. The last record that is
+        # left can then be below the compacted revision.
         return max(1 if last is None else main_of(last[0]), compacted_revision(self._backend))
 
     def _add(self, parts: list[bytes]) -> None:

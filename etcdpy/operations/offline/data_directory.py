@@ -122,7 +122,9 @@ def create_data_directory(layout: Layout, sources: Iterable[Layout] = ()) -> Ite
             else:
                 posix_files.rename(staging_dir / MEMBER_DIRECTORY, member_dir)
         except BaseException as error:
-            with suppress(OSError):  # if a moved file stays, the staging directory must stay too
+            # If a moved file cannot be removed, the member's data is incomplete. The error then skips the
+            # rest, so that the staging directory stays and keeps the member from starting.
+            with suppress(OSError):
                 for path in reversed(moved):
                     path.unlink()
                 _empty(wal_parent)
@@ -189,8 +191,11 @@ def future_owner(layout: Layout, sources: Iterable[Layout]) -> Owner | None:
         return find_owner(layout.backend, layout.snap_dir, layout.data_dir)
     place = nearest_existing(layout.data_dir)
     paths = [layout.snap_dir, place / MEMBER_DIRECTORY, place, nearest_existing(layout.wal_dir)]
-    paths.append(layout.data_dir.resolve().parent)  # root may have made the directory inside the service's
-    if not is_present(place / MEMBER_DIRECTORY):  # otherwise root runs the member here
+    # Root may have created the data directory inside one that belongs to the service's user.
+    paths.append(layout.data_dir.resolve().parent)
+    # If root owns an existing member directory, the member runs as root here. The sources' owner then does
+    # not apply.
+    if not is_present(place / MEMBER_DIRECTORY):
         paths += (source.snap_dir for source in sources)
     return find_owner(*paths)
 
@@ -226,7 +231,8 @@ def _is_occupied(path: Path, layout: Layout) -> bool:
         for last in (layout.snap_dir, layout.wal_dir)
         for directory in (last, *last.parents)
     }
-    own -= {path.resolve(), *path.resolve().parents}  # a link may lead back
+    # A symbolic link may lead back to `path` or a parent, and the recursion would then never end.
+    own -= {path.resolve(), *path.resolve().parents}
     return any(
         entry.resolve() not in own or _is_occupied(entry, layout)
         for entry in path.iterdir()

@@ -77,8 +77,8 @@ class ArchiveSource(Source):
         except NotRestorableError as error:
             damage = str(next(iter(timeline.problems.values()), error)).partition("\n")[0]
         end = timeline.newest()
-        # The new member compares this with the archive. `facts.revision` cannot serve, because it is None
-        # for a timeline without data.
+        # If the timeline later grows past this revision, the new member knows that the source's cluster is
+        # still in use. `facts.revision` cannot serve, because it is None for a timeline without data.
         self.timeline_revision = timeline.highest_revision()
         self.facts = Facts(
             name,

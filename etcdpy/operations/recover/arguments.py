@@ -65,7 +65,8 @@ def check_is_data_directory(layout: Layout, is_new_disk: bool) -> None:
     if is_new_disk or is_set_aside(layout) or earlier_copies(layout):
         return
     names = {entry.name for entry in path.iterdir()} - set(VOLUME_NAMES) if is_directory(path) else None
-    # An interrupted script may have left only its command in an empty volume.
+    # An interrupted script may have left an empty volume with only `RESUME_NAME`, the file with the command
+    # that resumes it. That still counts as a data directory.
     if names is None or (names and names.isdisjoint((MEMBER_DIRECTORY, RESUME_NAME))):
         problem = "does not exist" if names is None else "is not a member's data directory"
         raise bad_argument(

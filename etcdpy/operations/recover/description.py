@@ -88,7 +88,8 @@ class DescriptionSource(MemberSource):
         self.record = data.record
         self.has_written = data.has_written
         # A description has only the end of the log, so it may share no request with an archive. The timeline
-        # then shows that both are related. A member without a log gets no such credit.
+        # to which the member has uploaded then shows that both are related. That does not count if its log is
+        # missing or incomplete, which leaves `_terms` empty.
         archived_in = self.place.timeline_id if self.place is not None and self._terms else ""
         self.facts = replace(data.facts, is_described=True, archived_in=archived_in)
 

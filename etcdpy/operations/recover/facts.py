@@ -154,7 +154,8 @@ class Facts:
         if not self.entries:
             return []
         end = range(max(self.committed - COMPARED_ENTRIES, 1), self.last_index + COMPARED_ENTRIES)
-        # The end may have only logins, which an archive does not keep.
+        # The end of the log may have only logins, which an archive does not keep. So also compare the last
+        # entry that an archive can identify.
         anchor = max(
             (index for index, fingerprint in self.entries.items() if fingerprint.anchor), default=end.start
         )

@@ -65,7 +65,8 @@ class StoppedMember:
         keys = count_keys(self.layout.backend)
         kept_name = self.exchange.new_kept_name()
         if current is not None or not files.is_set_aside(self.layout):
-            # An empty member without the mark could bootstrap a new cluster. So write it first.
+            # A member without data could bootstrap a new cluster. So write the set-aside mark, which forbids
+            # that, before the data is moved.
             tail = LogTail(UNKNOWN_HISTORY) if current is None else current.facts.tail
             source_logs = (
                 current.record.logs if current and current.record and not current.has_written else ()
@@ -91,7 +92,9 @@ class StoppedMember:
             listening = find_listening(current.members.urls) if is_fenced and checks_peers else ""
             return Moved(current.facts, [], listening)
         if current is not None and checks_peers:
-            check_stopped(current.members.urls)  # they would lose their quorum, or become a second cluster
+            # The other members of the current cluster must not be running. Without this member, they would
+            # lose their quorum, or go on as a second cluster.
+            check_stopped(current.members.urls)
         name = find_copy(self.name, holdings, target)
         announce(self.name, current)
         wal.remove_file(wal.RealFiles(), self.exchange.log_of(name) / FENCED_NAME)

@@ -286,7 +286,9 @@ class Recovery:
         if scope is None or self._replaced is None or self._may_drop_login:
             return ""
         logins = (old.facts for old in (*self._replaced.latest, *scope.replaced) if old.facts.has_login)
-        # A result that has all writes of some data can lack its login only after a later `auth disable`.
+        # If the result has all writes of the old data and still lacks its login, a later `auth disable` has
+        # removed the login on purpose. But old data without keys or logged writes gets a count of 0 without
+        # any comparison, although it can have a login. So its count proves nothing.
         return next((old.name for old in logins if left_out.get(old.name) != 0 or not old.has_data), "")
 
     def _check_auth(self, data: MemberData, login: str) -> bool:

@@ -54,7 +54,8 @@ def run(request: Salvage) -> None:
         ):
             salvaged, data = result
             revision = salvaged.highest_revision + (request.bump or default_bump())
-            # The changes of listed keys have taken revisions, which can be more than a small bump.
+            # A salvage writes its corrections as new revisions. There can be more of them than a small bump
+            # adds, and the new revision must be above them too.
             revision = max(revision, salvaged.state.store.revision + 1)
             write_new_member(data.with_source_note({}), staging, request.cluster, revision)
             write_report(salvaged, target.data_dir, output, revision, is_json=request.is_json)

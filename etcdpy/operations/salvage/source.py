@@ -67,7 +67,8 @@ def spooled_report(directory: Path) -> IO[str]:
 def check_source(source: Layout, allows_missing_log: bool, *, has_separate_log: bool = False) -> None:
     """Raise CommandError unless this is a data directory whose log is present or may be missing."""
     require_exists(source.data_dir)
-    # During an exchange, the kept copy is as incomplete as the member itself.
+    # `recover --in-place` moves a member's old files into a copy. If that was interrupted, the copy is as
+    # incomplete as the member itself, so refuse both.
     if reason := unfinished_exchange(resolve_layout(str(source.snap_dir.absolute().parent.parent), "")):
         raise CommandError(reason)
     if has_separate_log and not wal.exists(source.wal_dir):

@@ -129,7 +129,8 @@ class FilePlan(Plan):
             self.set_state(number, KeyState.MODIFIED)
         elif self.target.only_creates:
             self.set_state(number, KeyState.KEPT)
-        elif action == WriteKind.NONE:  # this write has ended an earlier contradiction
+        # The key was listed only because an earlier write contradicted the file. It now agrees again.
+        elif action == WriteKind.NONE:
             self._database.execute("DELETE FROM changes WHERE id = ?", (number,))
             self._database.execute("DELETE FROM old_values WHERE id = ?", (number,))
         return False

@@ -94,7 +94,8 @@ def pair_steps(steps: Iterable[Step]) -> list[Deletion]:
     for revision, before, is_mark, time_ns in sorted(steps, key=lambda step: step.revision):
         identity = before.place, before.uid
         if before.is_terminating and identity in positions:
-            # This also covers an object that `rollback` has brought back with its mark.
+            # The object already had the deletion mark, so this step ends its earlier deletion. That also
+            # covers an object that `rollback` has brought back with the mark.
             found[positions[identity]] = replace(found[positions[identity]], ended=revision)
         else:
             positions[identity] = len(found)

@@ -125,7 +125,8 @@ def _check_missing_source(history: History, plan: TransferPlan, baseline: int) -
     source = plan.transfer.source
     label = key_label(source.key)
     problem = f"no key begins with {label}" if source.is_prefix else f"{label} does not exist"
-    # A move can be killed after its last transaction, and is then repeated.
+    # A move can be killed after its last transaction. If the user then repeats it, the source is already
+    # gone, and the destination has keys without a source (`bystanders`).
     may_be_repeated = plan.transfer.is_move and plan.bystanders
     if may_be_repeated and was_moved(history.client, plan.transfer, baseline):
         warn(f"{problem}, after an earlier move to this destination; nothing is left to do")

@@ -199,7 +199,8 @@ class UndoReport(TransferReport):
         partner = change.partner
         if partner is None or partner.action in (WriteKind.DELETE, WriteKind.NONE) or b"\0" in change.key:
             raise oversized_error(change)
-        # After the first step, the two keys are as if `cp` had run instead of `mv`.
+        # The first command copies the value back to the source. The two keys are then as if `cp` had run
+        # instead of `mv`, so the second command can revert that `cp`.
         copy_back = self._key_command("cp", partner.key, destination=change.key)
         restore = self._key_command("cp", change.key, f"--revert={self._run.text}", destination=partner.key)
         raise CommandError(

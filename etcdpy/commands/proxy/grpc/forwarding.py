@@ -211,7 +211,9 @@ class Forwarding:
             self._namespace.leave(response)
             call.send(response.SerializeToString())
             if call.pending_bytes > WRITABLE_BYTES:
-                end_turn()  # the client may be waiting for another stream before it reads this one
+                # The client may be waiting for another stream before it reads this one. That stream may need
+                # the memory that this one has reserved, so release it.
+                end_turn()
                 writable.clear()
                 await writable.wait()
         call.finish()

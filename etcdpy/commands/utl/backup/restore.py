@@ -100,7 +100,8 @@ def _demand_explicit_flags(url: str, moment: Moment, options: Options) -> None:
     commands = _commands(url, options, timeline, choice.revision, index, bump)
     fields = {"timeline": timeline.id, "revision": choice.revision, "index": index, "bump_revision": bump}
     time = "" if choice.mark is None else f", of {time_text(choice.mark.time_ns)}"
-    # The printed commands name their point, so they may not come across the unreadable files.
+    # The printed commands name an exact revision, so they may never open the archive's unreadable files. Warn
+    # about those here.
     warnings = [*map(str, timeline.problems.values()), *choice.time_warnings()]
     lines = [f"# revision {choice.revision} of timeline {timeline.id}{time}"]
     lines += [*(f"# Warning: {warning}" for warning in warnings), *commands.values()]
@@ -126,7 +127,9 @@ def _new_revision(catalog: Catalog, options: Options, restored: int, below: Iter
 def _check_above(catalog: Catalog, restored: int, revision: int, below: Iterable[TimelineCatalog]) -> None:
     for timeline in below:
         if 0 < revision - timeline.highest_revision() < REVISION_MARGIN // 2:
-            timeline.log.scan()  # an overlapping segment may end later; the default margin covers that
+            # Segments can overlap, so an earlier one may have a higher revision than the last. The default
+            # bump exceeds that difference. A small one may not, so scan all segments.
+            timeline.log.scan()
         if (highest := timeline.highest_revision()) >= revision:
             raise CommandError(
                 f"--bump-revision={revision - restored} gives revision {revision}, but timeline "

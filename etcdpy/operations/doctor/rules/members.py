@@ -140,7 +140,7 @@ def _down(member: SeenMember, url: str, failure: Failure, seen: Observations) ->
     remedy = _DOWN_REMEDIES.get(failure.cause, f"No member is connected to it. {failure.remedy}")
     if not member.is_learner:
         remedy += " Stop no other member meanwhile."
-    # `--join` would promote a learner that runs the backup.
+    # A learner may be there to run the backup, and `--join` would promote it. So advise that only for voters.
     if find_quorum(seen).is_confirmed and not member.is_learner:
         remedy += (
             " Only if its data is lost, not just unmounted, start it with an empty directory and --join."
@@ -197,7 +197,8 @@ def check_learners(seen: Observations) -> Iterator[Finding]:
             what = {MemberState.UNSTARTED: "has never started", MemberState.UNREACHABLE: "was not examined"}
             text = f"is a learner that {what.get(state, 'has a problem')}."
             remedy = f"If it is not needed: etcdpyctl member remove {member.id:x}"
-            if member.status is not None:  # otherwise it may be a read replica
+            # A learner whose status is unknown may be a read replica, which should not be promoted.
+            if member.status is not None:
                 remedy = f"Promote it only when it works and has caught up. {remedy}"
         yield _warning(member, "learner", text, remedy)
 

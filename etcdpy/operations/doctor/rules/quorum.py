@@ -76,7 +76,8 @@ def find_quorum(seen: Observations) -> Quorum:
     if is_confirmed:  # a successful read proves a majority, even if doctor cannot reach all of it
         unseen = max(majority - working, 0)
         working += unseen
-        # A halted member can be a part of that majority although its own read fails.
+        # A member that damage or a stalled flush has halted fails its own read, so it was not counted as
+        # working. It still votes, so it may be one of the unseen voters of that majority.
         out_of_service += min(
             unseen, sum(voter.integrity.is_out_of_service for voter in voters) - out_of_service
         )
