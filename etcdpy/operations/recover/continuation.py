@@ -53,7 +53,8 @@ def continued(
                 output.write(f"Recovered revision {store.revision}. Keys: {keys}.\n")
                 output.writelines(f"Warning: {warning}\n" for warning in warnings)
                 return
-            with closing(sqlite3.connect(":memory:")) as scratch:  # scripts expect the fields of a salvage
+            # The JSON must have the same fields as when damaged data was salvaged, so write an empty report.
+            with closing(sqlite3.connect(":memory:")) as scratch:
                 report = SalvageReport(scratch)
                 report.warnings = warnings
                 write_json(output, report, Result(request.member.layout.data_dir, keys, revision))

@@ -82,8 +82,7 @@ _FROM_GRPC = {"Grpc-Metadata-Content-Type": "application/grpc"}
 # By default, nginx holds a response back until its buffer is full, so a watch would seem to hang.
 _STREAM_HEADERS = {"Content-Type": JSON, **_FROM_GRPC, "X-Accel-Buffering": "no"}
 _METADATA_PREFIX = "grpc-metadata-"
-# Standard HTTP headers are passed on with a prefix, so that they are not mistaken for gRPC metadata. Other
-# headers are dropped.
+# Standard HTTP headers are passed on with a prefix, so that they are not mistaken for gRPC metadata.
 _HTTP_HEADERS = frozenset(
     (
         *("accept", "accept-charset", "accept-language", "accept-ranges", "authorization", "cache-control"),
