@@ -52,6 +52,7 @@ class Applicant:
     Attributes:
         founding: the cluster that it may bootstrap.
         quota_bytes: negative for no quota.
+        cluster_id: if set, it joins only this cluster, or one that a recovery has made from it.
     """
 
     name: str
@@ -61,6 +62,7 @@ class Applicant:
     client_urls: tuple[str, ...] = ()
     quota_bytes: int = -1
     is_replica: bool = False
+    cluster_id: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +97,7 @@ class Seen:
     Attributes:
         reports: the responses of the other founders and voters on their peer ports, by member id.
         views: the member lists from the `--join` URLs and from peer ports. They may be stale.
+        answering: the ids of the members whose client ports have sent a member list.
         confirmed: the member lists of the voters that have just served a linearizable read, by member id.
         dials: the dials received in the last few seconds.
         earlier_call: a dial, received at any time, from a member that is not a founder.
@@ -110,6 +113,7 @@ class Seen:
 
     reports: Mapping[int, FoundingReport] = field(default_factory=dict)
     views: tuple[MemberList, ...] = ()
+    answering: frozenset[int] = frozenset()
     confirmed: Mapping[int, MemberList] = field(default_factory=dict)
     dials: frozenset[Dial] = frozenset()
     earlier_call: Dial | None = None
@@ -177,22 +181,22 @@ def decide(applicant: Applicant, seen: Seen) -> Step:
     cluster_ids = sorted({view.cluster_id for view in views})
     if len(cluster_ids) > 1:
         listed = " and ".join(f"{cluster_id:x}" for cluster_id in cluster_ids)
-        return Refuse(f"--join and --initial-cluster lead to different clusters: {listed}")
+        reason = f"--join and --initial-cluster lead to different clusters: {listed}"
+        # One of them may have replaced the other. Only its voters can tell, and they may be slow to answer.
+        serving_ids = {view.cluster_id for view in seen.confirmed.values()}
+        return Refuse(reason) if len(serving_ids) > 1 else Wait(reason)
     view, *differing = set(seen.confirmed.values()) or views
     if differing:
         return Wait("the members report different lists of members")
     own = next((member for member in view.members if set(member.peer_urls) == set(applicant.peer_urls)), None)
     conflict = _find_conflict(applicant, view, own)
     if not seen.confirmed and (conflict or not _is_second_voter(view, own)):
-        return Wait(
-            f"cluster {view.cluster_id:x} has no quorum, or its peer ports cannot be reached from here. "
-            f"{SEE_RECOVERY} if half of its voters or more have lost their data"
-        )
+        return Wait(_explain_silence(seen, view))
     if conflict:
         return Refuse(conflict)
     if seen.occupied_url:
         return Wait(f"another process answers at {seen.occupied_url}; a running member is not replaced")
-    if refusal := _check_quota(applicant, seen.space):
+    if refusal := check_quota(applicant, seen.space):
         return refusal
     if own is None:
         return _add(applicant, seen, view)
@@ -215,9 +219,30 @@ def describe_raising(applicant: Applicant, learners: int) -> str:
     return advice + more if applicant.is_replica else advice
 
 
+def _explain_silence(seen: Seen, view: MemberList) -> str:
+    """Return why no voter has confirmed the member list."""
+    voters = _other_voters(view, None)
+    running = [voter for voter in voters if voter.id in seen.answering]
+    if running and not any(voter.id in seen.reports for voter in voters):
+        return (
+            f"the client ports of {_names(running)} answer, but their peer ports refuse this member or "
+            "cannot be reached. Check the firewall and this member's peer certificate, which the "
+            "--peer-cert-allowed-cn or --peer-cert-allowed-hostname of each member must allow"
+        )
+    return (
+        f"cluster {view.cluster_id:x} has no quorum, or its peer ports cannot be reached from here. "
+        f"{SEE_RECOVERY} if half of its voters or more have lost their data"
+    )
+
+
 def _without_cluster(applicant: Applicant, seen: Seen) -> Step:
     if seen.is_denied:
         return Refuse(seen.failure)
+    if applicant.cluster_id:
+        return Wait(
+            f"cluster {applicant.cluster_id:x} does not answer at the URLs of --join. To join another one, "
+            f"stop this member, and run `etcdpyutl recover --set-aside` on its data directory. {seen.failure}"
+        )
     if applicant.founding is None:
         rule = ", and --learner-serves-clients never founds a cluster" if applicant.is_replica else ""
         return Wait(f"no member answers at the URLs of --join{rule}: {seen.failure}")
@@ -279,7 +304,7 @@ def _find_conflict(applicant: Applicant, view: MemberList, own: MemberRecord | N
     return ""
 
 
-def _check_quota(applicant: Applicant, space: tuple[DiskUse, ...]) -> Refuse | None:
+def check_quota(applicant: Applicant, space: tuple[DiskUse, ...]) -> Refuse | None:
     """Reject a quota that is too small for the data, unless it is already the largest in the cluster.
 
     Free pages count towards the size, because a member that replays the log instead of receiving a snapshot
@@ -413,7 +438,7 @@ def _wait_for_size(applicant: Applicant, seen: Seen) -> Step | None:
     return Wait(f"no member reports the size of its database: {seen.failure or 'Status fails'}")
 
 
-def _other_voters(view: MemberList, own: MemberRecord) -> list[MemberRecord]:
+def _other_voters(view: MemberList, own: MemberRecord | None) -> list[MemberRecord]:
     return [member for member in view.members if not member.is_learner and member is not own]
 
 

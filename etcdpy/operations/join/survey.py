@@ -76,7 +76,11 @@ class Survey:
         while True:
             asked = self._known
             seen = await self._ask_all(asked, has_listened)
-            views = seen.confirmed.values() or seen.views
+            views = [*(seen.confirmed.values() or seen.views)]
+            # Only the voters of another cluster can tell whether it serves, and which ones it has replaced.
+            cluster_ids = {view.cluster_id for view in views}
+            joined = filter(None, (one.view for one in self.listings if one.url in self._api.join_urls))
+            views += [view for view in joined if view.cluster_id not in cluster_ids]
             self._known = list({member: None for view in views for member in view.members}) or asked
             if set(self._known) <= set(asked):
                 return seen
@@ -98,11 +102,7 @@ class Survey:
         answered = {member.id: by_urls[member.peer_urls] for member in (*founders, *voters)}
         reports = {id_: answer.report for id_, answer in answered.items() if answer.report is not None}
         joined = [listing for listing in self.listings if listing.url in self._api.join_urls]
-        # After a recovery, `--initial-cluster` still lists the old members, and one of them may be running.
-        replaced = {cluster_id for answer in answers for cluster_id in answer.replaced_ids}
-        listed = filter(None, (by_urls[urls].view for urls in self._listed))
-        views = [listing.view for listing in joined]
-        views += [view for view in listed if view.cluster_id not in replaced]
+        views = self._eligible_views(joined, by_urls)
         occupied = [url for url, is_taken in zip(self._applicant.peer_urls, taken, strict=True) if is_taken]
         occupied += self._running_at([member for member in known if set(member.peer_urls) == own_urls])
         denial = next((listing.error for listing in joined if is_denial(listing.error)), None)
@@ -110,8 +110,9 @@ class Survey:
         remote_url = await self._find_remote_url(voters)
         return Seen(
             reports=reports,
-            views=tuple(view for view in views if view is not None),
-            confirmed=_confirmed_views(voters, by_urls, {view.cluster_id for view in views if view}),
+            views=tuple(views),
+            answering=frozenset(listing.member_id for listing in self.listings),
+            confirmed=_confirmed_views(voters, by_urls, {view.cluster_id for view in views}),
             foreign_urls=await self._find_foreign_urls(reports),
             dials=self._port.recent_dials(),
             earlier_call=self._port.earlier_call,
@@ -127,6 +128,27 @@ class Survey:
                 if report is not None and report.learners_max is not None
             },
         )
+
+    def _eligible_views(self, joined: Iterable[Listing], answers: Mapping[Urls, _Answer]) -> list[MemberList]:
+        """Return the member lists of the clusters that this member might join.
+
+        After a recovery, the flags still name the old members, and some may be running. Their lists count
+        only if their cluster serves at a URL of `--join`, because the operator must then choose.
+        """
+        replaced = {cluster_id for answer in answers.values() for cluster_id in answer.replaced_ids}
+        served = {urls: one.view.cluster_id for urls, one in answers.items() if one.view and one.is_healthy}
+        serving = set(served.values())
+        views = [listing.view for listing in joined if listing.view]
+        # `recover --skip-peer-check` names no old cluster. But its member serves at a URL of the old list.
+        stale = {view.cluster_id for view in views if any(one.peer_urls in served for one in view.members)}
+        views = [view for view in views if view.cluster_id not in (replaced | stale) - serving]
+        listed = filter(None, (answers[urls].view for urls in self._listed))
+        views += [view for view in listed if view.cluster_id not in replaced]
+        if not (chosen := self._applicant.cluster_id):
+            return views
+        heirs = {one.view.cluster_id for one in answers.values() if one.view and chosen in one.replaced_ids}
+        wanted = heirs if heirs and chosen not in serving else {chosen}
+        return [view for view in views if view.cluster_id in wanted]
 
     async def _ask_ports(self, urls: Sequence[Url], peers: list[Urls]) -> tuple[list[Listing], list[_Answer]]:
         """Query client URLs and peer ports in parallel.

@@ -84,7 +84,13 @@ CASES = {
     ),
     "it may still call": (founders(EMPTY_2, EMPTY_3, has_listened=False), Wait, "may still call"),
     "wrong credentials": (Seen(failure="refused", is_denied=True), Refuse, "refused"),
-    "two clusters": (Seen(views=(OTHER_LIST, MemberList(7, (M2,)))), Refuse, "different clusters: 7 and c1"),
+    "two clusters": (
+        Seen(views=(OTHER_LIST,), confirmed={3: OTHER_LIST, 2: MemberList(7, (M2,))}),
+        Refuse,
+        "different clusters: 7 and c1",
+    ),
+    "two lists": (Seen(views=(OTHER_LIST, MemberList(7, (M2,)))), Wait, "different clusters: 7 and c1"),
+    "refused by the peers": (Seen(views=(OTHER_LIST,), answering={2}), Wait, "--peer-cert-allowed-cn"),
     "a change under way": (
         running(M1, M2, M3, confirmed={2: OTHER_LIST, 3: MemberList(CLUSTER, (M1, M2, M3))}),
         Wait,
