@@ -30,7 +30,8 @@ from etcdpy.config.harms import judge_start
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.unmet import ROOT_PASSWORD
 from etcdpy.foundation.metrics.process import process_families
-from etcdpy.lifecycle import preparation
+from etcdpy.lifecycle import old_data, preparation
+from etcdpy.lifecycle.rejoining import Rejoining
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.operations.fencing.guard import Guard
 from etcdpy.server.disk.kernel_sync import open_kernel_sync
@@ -84,12 +85,14 @@ class Stop(IntEnum):
     STARTUP_TASKS = auto()  # cancel the background tasks of the start that still wait for peers
     BACKUP = auto()  # upload the last changes, which needs a running member
     MEMBER = auto()  # stop Raft, and fail the pending requests
+    REJOINING = auto()  # stop looking for a reason to join again
     FENCING = auto()  # stop asking the peers whether a recovery has replaced this cluster
     PEER_PORT = auto()
     AUDIT_LOG = auto()  # after the member, so that it has the outcome of each request
     LOGIN_THREADS = auto()
     LOG_WRITER = auto()  # finish the writes to the WAL
     FILES = auto()  # close the WAL, then flush and close the database
+    OLD_DATA = auto()  # set it aside, if the member will join again
     LOCK = auto()  # unlock the data directory
     TRACING = auto()  # export the remaining spans
     LOGGER = auto()  # only if `start` has created it
@@ -124,6 +127,7 @@ async def start(
     srv: SrvResolver | None = None,
     *,
     root_password: str = "",
+    is_program: bool = False,
 ) -> Server:
     """Start a member on the running event loop. Return once it is serving or has failed (`Server.failed`).
 
@@ -131,6 +135,7 @@ async def start(
         root_password: if set, enables authentication before clients are served, unless the cluster has had it
             before. It is also the default password for `config.join`.
         srv: the resolver for `--discovery-srv`. The default uses the system's DNS servers.
+        is_program: whether the caller starts the member again if it ends with `Server.will_rejoin`.
 
     Raises:
         bootstrap.DataDirectoryError: the data directory cannot be used.
@@ -140,6 +145,7 @@ async def start(
     shutdown = Shutdown()
     try:
         server = await _open(config, log, srv, root_password, shutdown)
+        server._rejoining.is_program = is_program
         await server._serve()
     except BaseException:
         await shutdown.release()
@@ -163,6 +169,7 @@ async def _open(
     preparation.warn_about_settings(config, log)
     backup = Backup(config, log) if config.backup_url else None
 
+    old_data.finish_interrupted(config)
     bootstrap.check_data_directory(config, log)  # first: the lock would add a file to a refused directory
     lock = bootstrap.lock_data_directory(bootstrap.layout(config))
     shutdown.add(Stop.LOCK, partial(os.close, lock))
@@ -194,6 +201,7 @@ class Server:
         member: the `Member` instance.
         client_urls: the URLs of the client listeners, with the ports that were actually bound.
         failed: a future that resolves with the error when the member cannot continue.
+        will_rejoin: whether it has ended to join again. `stop` then sets its data aside.
         backup: the continuous backup, if `--backup-url` is set.
         peers: the peer listener and the connections to other members.
     """
@@ -219,6 +227,7 @@ class Server:
         self._shutdown = shutdown
         self._loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[Exception] = self._loop.create_future()
+        self.will_rejoin = False
         self._starting: asyncio.Timeout | None = None
         self._login_check: LoginCheck | None = None
         platform = self._open_data(cluster)
@@ -246,6 +255,7 @@ class Server:
             self._start_raft,  # the metrics are served from here on, also without a quorum
             startup.wait_until_published,  # waits for a quorum to commit this member's name and URLs
             startup.compare_members,  # after a join, the peers must have the same member list
+            self._rejoining.confirm_joined,  # deletes the data that this replica had as a voter
             self._guard.confirm_joined,  # removes the marker file that `recover --set-aside` has left
             self._require_login,  # fail if the settings require authentication, but it is disabled
             self._become_voter,  # with --join
@@ -271,6 +281,10 @@ class Server:
             self._may_write = False  # the state in memory may be wrong, so the stop must not flush it
         if not self.failed.done():
             self.failed.set_result(error)
+            if cluster_id := self._rejoining.cluster_to_join(error):
+                self.will_rejoin = True
+                set_aside = partial(old_data.set_aside, self.config, self.log, cluster_id)
+                self._shutdown.add(Stop.OLD_DATA, set_aside)
             if self._starting is not None:
                 self._starting.reschedule(0)
 
@@ -333,9 +347,12 @@ class Server:
         self.peers = PeerPort(host, self.member, self.log, tls)
         self._shutdown.add(Stop.PEER_PORT, self.peers.stop)
         transport = self.peers.transport
+        old_data.carry_over(self.member)
         self._guard = Guard(runtime, platform.files, transport.client)
         self._shutdown.add(Stop.FENCING, self._guard.stop)
         transport.guard = self._guard
+        self._rejoining = Rejoining(runtime, self._guard, self._root_password)
+        self._shutdown.add(Stop.REJOINING, self._rejoining.stop)
         # These statistics are only used by `/v2/stats`.
         self._statistics = Statistics(self.member, transport, time.time_ns) if self.config.enable_v2 else None
         host.observer = self._statistics
@@ -366,7 +383,7 @@ class Server:
             raft_status=lambda: raft_status(self.member.node),
             routes=routes,
             awaited_voters=self.peers.rollout.awaited_voters,
-            methods=() if self.backup is None else self.backup.methods,
+            methods=[*self._rejoining.methods(), *(() if self.backup is None else self.backup.methods)],
             tracing=tracing,
             observe=None if self._audit is None else self._audit.observer(self.api),
             is_newly_forced=is_newly_forced,
@@ -421,6 +438,7 @@ class Server:
     async def _start_raft(self) -> None:
         self._startup.start_raft()
         self._guard.start(self._listeners.refuse_clients)
+        self._rejoining.start()
         await self._listeners.start_metrics()
         for url in self._listeners.metrics_urls:
             self.log.info("serving metrics", address=url)

@@ -210,6 +210,7 @@ _BY_SERVICE: Final[dict[str, dict[str, Operation]]] = {
         "Observe": Operation("observe", ALL, election.LeaderRequest, _name),
     },
     "etcdpy.Backup": {"MakeBase": _change("backup_base")},
+    "etcdpy.Replica": {"BecomeReplica": _change("become_replica")},
     "etcdpy.Learner": {"CatchUp": Operation("catch_up", ALL)},
     "etcdpy.Usage": {"Scan": Operation("usage", ALL)},
     "etcdpy.Top": {"Count": Operation("top", ALL)},

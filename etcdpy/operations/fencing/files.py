@@ -35,11 +35,13 @@ class SetAside(NamedTuple):
 
     Attributes:
         source_logs: see `rule.count_set_aside`.
+        cluster_id: if the member has set its data aside by itself, the cluster that it has chosen to join.
     """
 
     tail: LogTail
     kept_name: str
     source_logs: tuple[LogTail, ...] = ()
+    cluster_id: int = 0
 
 
 def read_notes(wal_dir: Path, cluster_id: int) -> Notes | None:
@@ -78,7 +80,7 @@ def is_set_aside(layout: Layout) -> bool:
 def read_set_aside(layout: Layout) -> SetAside:
     def decode(fields: codec.Fields) -> SetAside:
         source_logs = tuple(map(codec.decode_tail, fields.get("source_logs", ())))
-        return SetAside(codec.decode_tail(fields), str(fields["kept"]), source_logs)
+        return SetAside(codec.decode_tail(fields), str(fields["kept"]), source_logs, fields.get("join", 0))
 
     return _read(layout.data_dir / SET_ASIDE_NAME, decode) or SetAside(LogTail(UNKNOWN_HISTORY), "")
 
@@ -86,7 +88,7 @@ def read_set_aside(layout: Layout) -> SetAside:
 def write_set_aside(layout: Layout, mark: SetAside) -> Path:
     path = layout.data_dir / SET_ASIDE_NAME
     fields = codec.encode(mark.tail) | {"kept": mark.kept_name, "source_logs": codec.encode(mark.source_logs)}
-    wal.replace_file(wal.RealFiles(), path, _encode(fields))
+    wal.replace_file(wal.RealFiles(), path, _encode(fields | {"join": mark.cluster_id}))
     return path
 
 

@@ -83,6 +83,9 @@ class Guard:
         if files.is_set_aside(self._layout):
             self._store(lambda: files.remove_set_aside(self._file_system, self._layout))
 
+    def successor_to_follow(self) -> int | None:
+        return None
+
     async def stop(self) -> None:
         """Cancel all requests. Call this after the member has stopped."""
         tasks = [*self._tasks, *self._asking.values()]
@@ -227,7 +230,7 @@ class Guard:
         if self._notes is not None:
             return
         member = self._member
-        tail, kept_name, source_logs = self._set_aside
+        tail, kept_name, source_logs, _ = self._set_aside
         is_own_cluster = tail.history.cluster_id == member.cluster_id
         writes = 0 if is_own_cluster else rule.count_set_aside(tail, source_logs, record)
         if writes:

@@ -10,6 +10,7 @@ and transitions; read it first.
     waiting_port  serves the peer port until the member starts
     addresses     detects URLs that other members cannot use
     founding      the cluster that `--initial-cluster` describes
+    rehearsal     checks that a running member could join again
     lost_vote     lets a promoted read replica replace itself as a voter
     archive_check refuses to bootstrap beside a backup that has data
     force_check   refuses a leftover `--force-new-cluster`

@@ -10,7 +10,7 @@ from etcdpy.api.peer.port import peer_client
 from etcdpy.client.errors import EtcdError
 from etcdpy.config.validation import check_initial_cluster
 from etcdpy.foundation.advice import SEE_RECOVERY
-from etcdpy.operations.fencing.files import is_set_aside
+from etcdpy.operations.fencing.files import is_set_aside, read_set_aside
 from etcdpy.operations.join.archive_check import FindData, find_obstacle, wait_or_refuse
 from etcdpy.operations.join.cluster_api import ClusterApi, describe_denial, is_denial
 from etcdpy.operations.join.decision import (
@@ -60,7 +60,7 @@ async def find_place(
     """
     applicant, listed = await _read_settings(config)
     if is_set_aside(layout(config)):
-        applicant = replace(applicant, founding=None)
+        applicant = replace(applicant, founding=None, cluster_id=read_set_aside(layout(config)).cluster_id)
     ids = (0, 0) if applicant.founding is None else (applicant.founding.id, applicant.founding.local.id)
     report = FoundingReport(Stage.EMPTY, *ids, config.client_urls, secrets.token_hex(16))
     port = WaitingPort(report, log, tls, applicant.founding)

@@ -216,6 +216,21 @@ class Exchange:
             self._finish(journal)
         return journal
 
+    def finish_own(self, kept_name: str, command: str) -> None:
+        """Finish the interrupted exchange of this command, and leave that of any other."""
+        path = next(filter(is_present, (self._keeping, self._placing)), None)
+        if path is None or _read_journal(path).command == command:
+            self.finish_interrupted()
+            self.clean()
+            self._remove_empty(kept_name)
+
+    def delete_copy(self, copy_name: str) -> None:
+        """Delete an earlier copy. It is renamed first, so that a crash leaves no half of it."""
+        self.clean()
+        for place in filter(is_directory, self.places_of(copy_name)):
+            place.rename(place.with_name(STAGING_NAME))
+        self.clean()
+
     def clean(self) -> None:
         """Remove the staged files. Do not call this between the start and the end of an exchange."""
         for part in self._parts:

@@ -72,6 +72,8 @@ class StoppedMember:
                 current.record.logs if current and current.record and not current.has_written else ()
             )
             self._hand_over(files.write_set_aside(self.layout, files.SetAside(tail, kept_name, source_logs)))
+        elif (mark := files.read_set_aside(self.layout)).cluster_id:  # it may now join any cluster
+            self._hand_over(files.write_set_aside(self.layout, mark._replace(cluster_id=0)))
         self.exchange.set_aside(kept_name, self._digest)
         return Moved(None if current is None else current.facts, self._places_of(kept_name), keys=keys)
 

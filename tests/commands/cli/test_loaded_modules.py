@@ -55,6 +55,8 @@ BEFORE_SERVING = {
     "etcdpy.embed": "",
     "etcdpy.lifecycle.preparation": "",
     "etcdpy.lifecycle.steps": "",
+    "etcdpy.lifecycle.rejoining": "",  # or after it has checked that the files are those of the start
+    "etcdpy.lifecycle.old_data": "",
     "etcdpy.api.peer.startup": "etcdpy.api.peer.member_list_check",
     "etcdpy.config.sources": "etcdpy.config.file",
     "etcdpy.api.peer.initial_cluster": "",

@@ -1,0 +1,203 @@
+"""Lets a member with a read replica's flags set its data aside and join again, without exiting.
+
+That happens in two cases. etcd's log cannot demote a voter, so the call `BecomeReplica` makes one remove
+itself and return as a learner. And a replica *follows* the recovered cluster that has replaced its own, if
+that cluster has all its writes.
+
+In both, this module checks that the join will work, and ends the member. The stop then moves the files
+(`old_data`), and `program` starts a member without data.
+"""
+
+import asyncio
+from collections.abc import Coroutine
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from etcdpy.api.callbacks import result_of
+from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
+from etcdpy.api.rpc.grpc.permissions import check_admin
+from etcdpy.api.rpc.grpc.request_decoding import decode_request
+from etcdpy.api.rpc.grpc.router import Method, OnLearner, RpcType
+from etcdpy.config.harms import judge_start
+from etcdpy.config.value_types import ConfigError
+from etcdpy.lifecycle import old_data, preparation
+from etcdpy.proto.replica_pb2 import BecomeReplicaRequest
+from etcdpy.proto.rpc_pb2 import MemberRemoveRequest
+from etcdpy.server.interfaces.errors import PermanentlyRemoved
+from etcdpy.state.cluster.membership import MemberNotFound
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.operations.fencing.guard import Guard
+lazy from etcdpy.operations.join.rehearsal import find_obstacle
+lazy from etcdpy.server.interfaces.proposals import Result
+lazy from etcdpy.server.runtime import Runtime
+
+CHECK_INTERVAL_S: Final = 0.5
+# The pause after an obstacle to following, which is logged each time.
+RETRY_S: Final = 5.0
+
+
+class Superseded(PermanentlyRemoved):
+    """Ends a read replica that follows another cluster."""
+
+    def __init__(self, successor_id: int) -> None:
+        super().__init__()
+        self.successor_id = successor_id
+
+
+class Rejoining:
+    """Decides whether a member joins again.
+
+    Attributes:
+        is_program: whether the member's caller would start it again. A program that embeds it does not.
+    """
+
+    def __init__(self, runtime: Runtime, guard: Guard, root_password: str) -> None:
+        self.is_program = False
+        self._runtime = runtime
+        self._member = runtime.member
+        self._config = runtime.member.config
+        self._guard = guard
+        self._root_password = root_password
+        self._is_leaving = old_data.is_leaving(self._member)
+        self._removing = asyncio.Lock()
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    @property
+    def _is_enabled(self) -> bool:
+        return self.is_program and self._config.learner_serves_clients and bool(self._config.join)
+
+    def methods(self) -> list[Method]:
+        return [Method("/etcdpy.Replica/BecomeReplica", RpcType.UNARY, self._handle, OnLearner.ALWAYS)]
+
+    def start(self) -> None:
+        """Call this when Raft has started."""
+        if self._is_enabled:
+            self._run(self._watch())
+
+    def confirm_joined(self) -> None:
+        """Call this when the member has caught up with its cluster."""
+        if self._is_enabled:
+            self._run(old_data.delete_demoted(self._member))
+
+    def cluster_to_join(self, error: Exception) -> int:
+        """Return the id of the cluster that the member joins after this error, or 0 if it ends for good."""
+        if isinstance(error, Superseded):
+            return error.successor_id
+        is_demoted = isinstance(error, PermanentlyRemoved) and self._is_leaving and self._is_enabled
+        return self._member.cluster_id if is_demoted else 0
+
+    async def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _run(self, work: Coroutine[None, None, None]) -> None:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _watch(self) -> None:
+        while not self._member.is_stopped:
+            if successor_id := self._guard.successor_to_follow():
+                await self._follow(successor_id)
+            elif self._is_leaving:
+                await self._forget_lost_removal()
+            await asyncio.sleep(CHECK_INTERVAL_S)
+
+    async def _follow(self, successor_id: int) -> None:
+        member = self._member
+        if obstacle := await self._find_obstacle(successor_id):
+            member.log.warn(
+                "cannot follow the cluster that has replaced this replica's",
+                cluster_id=f"{successor_id:x}",
+                reason=obstacle,
+            )
+            await asyncio.sleep(RETRY_S)
+        # The old leader may have returned during the checks, and sent more writes.
+        elif self._guard.successor_to_follow() == successor_id:
+            member.stop()
+            member.on_failure(Superseded(successor_id))
+
+    async def _find_obstacle(self, cluster_id: int) -> str:
+        """Return why this member could not join a cluster without its data, or an empty text."""
+        if not self._is_enabled:
+            return "it does not run as a program with --learner-serves-clients and --join"
+        # A start imports more modules, which would now be those of another release.
+        if _installation() != _STARTED_INSTALLATION:
+            return "its program files have been replaced since its start; restart it"
+        try:
+            preparation.check_settings(self._config, self._root_password)
+            judge_start(self._config, has_data=False, has_password=bool(self._root_password))
+            return await find_obstacle(self._member, cluster_id, self._root_password)
+        except (ConfigError, OSError) as error:
+            return str(error)
+
+    # A voter that becomes a replica.
+
+    def _handle(self, call: Call, data: bytes) -> None:
+        request = decode_request(BecomeReplicaRequest, data)
+        check_admin(self._runtime.api, call)
+        if request.member_id != self._member.member_id:
+            raise MemberNotFound
+        self._run(self._answer(call, is_dry_run=request.dry_run))
+
+    async def _answer(self, call: Call, *, is_dry_run: bool) -> None:
+        member = self._member
+        try:
+            if obstacle := await self._find_obstacle(member.cluster_id):
+                text = f"etcdserver: {self._config.name} cannot become a read replica: {obstacle}"
+                raise RpcError(Code.FAILED_PRECONDITION, text)
+            async with self._removing:
+                if not (is_dry_run or member.is_learner or call.closed):
+                    await self._remove_self()
+        except FAULTS as error:
+            call.fail_with(error)
+        else:
+            call.reply(b"")
+
+    async def _remove_self(self) -> None:
+        """Store the mark first, so that a member that is killed after its removal still joins again."""
+        was_leaving = self._is_leaving
+        try:
+            old_data.mark_leaving(self._member)
+        except OSError as error:
+            raise RpcError(Code.FAILED_PRECONDITION, f"etcdserver: {error}") from error
+        self._is_leaving = True
+        self._member.log.info("removing this voter, to join again as a read replica")
+        outcome: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
+        self._runtime.api.change_members(MemberRemoveRequest(ID=self._member.member_id), outcome.set_result)
+        if outcome.done() and not was_leaving:  # refused before it was proposed
+            self._stay()
+        if (refusal := (await asyncio.shield(outcome)).error) is not None:
+            raise refusal
+
+    async def _forget_lost_removal(self) -> None:
+        """Delete the mark of a removal that a crash or a timeout has left open, if it has not happened.
+
+        A leader that still had that entry commits it when it reaches a quorum, which the first read proves.
+        After the second read, this member has applied it.
+        """
+        async with self._removing:
+            for _ in range(2):
+                if await result_of(self._member.confirm_read) is not None:
+                    return
+                await asyncio.sleep(CHECK_INTERVAL_S)
+            if not self._member.is_removed:
+                self._stay()
+
+    def _stay(self) -> None:
+        with suppress(OSError):  # the next check tries again
+            old_data.unmark_leaving(self._member)
+            self._is_leaving = False
+
+
+def _installation() -> tuple[int, int] | None:
+    """Return a value that changes when the package is installed again or removed."""
+    with suppress(OSError):
+        status = Path(__file__).stat()
+        return status.st_ino, status.st_mtime_ns
+    return None
+
+
+_STARTED_INSTALLATION: Final = _installation()

@@ -1,0 +1,55 @@
+"""Checks that a running member could join a cluster without its data, before it gives that data up."""
+
+from etcdpy.client.errors import EtcdError
+from etcdpy.operations.join.cluster_api import ClusterApi, describe_denial, describe_failures, is_denial
+from etcdpy.operations.join.decision import QUOTA_MARGIN_PERCENT, Applicant, check_quota
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
+from etcdpy.server.startup.bootstrap import layout
+from etcdpy.storage.backend.volume import volume_of
+from etcdpy.storage.wal import SEGMENT_BYTES
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.operations.join.cluster_api import Listing
+lazy from etcdpy.server.member.member import Member
+
+
+async def find_obstacle(member: Member, cluster_id: int, root_password: str) -> str:
+    """Return what would keep the member from joining, or an empty text. Raises ConfigError."""
+    config = member.config
+    api = ClusterApi(config, root_password)
+    listings: list[Listing] = []
+    try:
+        listed = await api.list_members(url for url in api.join_urls if url not in config.client_urls)
+        listings = [listing for listing in listed if listing.member_id != member.member_id]
+        # Like a change of members, this call needs the role root.
+        await api.client_for(cluster_id, listings).user_list()
+        space = await api.read_space(
+            one for one in listings if one.view and one.view.cluster_id == cluster_id
+        )
+    except EtcdError as error:
+        if is_denial(error):
+            return describe_denial(error)
+        cause = describe_failures(listings) or error
+        return f"no other member of cluster {cluster_id:x} works at the URLs of --join: {cause}"
+    finally:
+        await api.close()
+    applicant = Applicant(config.name, (), quota_bytes=config.quota_backend_bytes or QUOTA_BYTES_DEFAULT)
+    if refusal := check_quota(applicant, space):
+        return refusal.reason
+    size_bytes = max([member.state.backend.size_bytes, *(usage.size_bytes for usage in space)])
+    return _check_room(config, size_bytes * (100 + QUOTA_MARGIN_PERCENT) // 100)
+
+
+def _check_room(config: Config, database_bytes: int) -> str:
+    """The old data stays while the member joins. A new log has one segment, and reserves the next."""
+    where = layout(config)
+    needed: dict[int, int] = {}
+    for directory, size_bytes in ((where.snap_dir, database_bytes), (where.wal_dir, 2 * SEGMENT_BYTES)):
+        if (volume := volume_of(directory)) is not None:
+            needed[volume.device] = needed.get(volume.device, 0) + size_bytes
+            if volume.available_bytes < needed[volume.device]:
+                return (
+                    f"a second copy of its data needs {human_bytes(needed[volume.device])} in {directory}, "
+                    f"but only {human_bytes(volume.available_bytes)} are free"
+                )
+    return ""
