@@ -11,6 +11,7 @@ failover and retries, and `results` converts the response.
     catching_up             the linearizable read before a snapshot
     lease, lease_stream     leases; their background renewal, and the rule for when a lease is held
     renewal_stream          single renewals, which share a stream if many run at once
+    problems                what is wrong in the background, for the log and for `problems()`
     watch/                  watches that resume at another member
     view/, view_calls       local mappings that follow a key range; the methods that open them
     recipes/                locks, elections, semaphores, work queues, discovery and `transact`
@@ -81,6 +82,7 @@ lazy from etcdpy.client.keys import prefix as prefix
 lazy from etcdpy.client.lease import AsyncLease as AsyncLease
 lazy from etcdpy.client.lease import Lease as Lease
 lazy from etcdpy.client.lease import TimeToLive as TimeToLive
+lazy from etcdpy.client.problems import Problem as Problem
 lazy from etcdpy.client.recipes.discovery import AsyncRegistration as AsyncRegistration
 lazy from etcdpy.client.recipes.discovery import AsyncService as AsyncService
 lazy from etcdpy.client.recipes.discovery import Instance as Instance

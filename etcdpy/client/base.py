@@ -17,6 +17,7 @@ from etcdpy.client.settings import check_not_plain
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.client.transport.caller import DEFAULT, Caller, Timeout
 lazy from etcdpy.client.op import Operation
+lazy from etcdpy.client.problems import Problem
 lazy from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
 
 
@@ -31,6 +32,14 @@ class Calls:
     def endpoints(self) -> tuple[str, ...]:
         """The endpoints, including any added by `follow_members`. The current endpoint comes first."""
         return self._caller.endpoints
+
+    def problems(self) -> list[Problem]:
+        """Return what does not work now in the background of this client and its copies, oldest first.
+
+        This sends no request, is never awaited, and is safe from any thread. It is meant for status pages and
+        alerts. A readiness probe must not use it, because one bad edit would take all replicas away.
+        """
+        return self._caller.problems.current()
 
     def within(self, timeout: float | None) -> Self:
         """Return a copy of this client with a new timeout per request, in seconds. None means no limit."""

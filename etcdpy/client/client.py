@@ -98,6 +98,7 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
 
     def _close_streams(self) -> None:
         self._caller.is_closed = True
+        self._caller.problems.close()
         self._watch_stream.close()
         self._prev_kv_stream.close()
         self._lease_stream.close()

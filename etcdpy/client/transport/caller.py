@@ -25,6 +25,7 @@ from etcdpy.client.errors import (
     error_from_rpc,
     error_from_status,
 )
+from etcdpy.client.problems import Problems
 from etcdpy.client.settings import BadEndpoint, Endpoint, Settings, needs_tls
 from etcdpy.client.transport.cluster_choice import ClusterChoice
 from etcdpy.client.transport.retry import Attempts, Backoff, Decision, is_unprocessed
@@ -62,6 +63,7 @@ class Caller:
     Attributes:
         on_failure: called with the endpoint after each attempt that could not reach it or got no response.
         namespace: translates the keys of all requests and responses; None leaves them unchanged.
+        problems: what is wrong in the client's background parts.
     """
 
     def __init__(self, settings: Settings, transport: Transport) -> None:
@@ -69,6 +71,7 @@ class Caller:
         self.transport = transport
         self.rng = random.Random()
         self.namespace: Namespace | None = None
+        self.problems = Problems()
         self._shared = _SharedState()
         self.on_failure: Callable[[Endpoint], None] | None = None
         self._endpoints = [Endpoint.parse(text) for text in settings.endpoints]
