@@ -36,8 +36,7 @@ class Calls:
     def problems(self) -> list[Problem]:
         """Return what does not work now in the background of this client and its copies, oldest first.
 
-        This sends no request, is never awaited, and is safe from any thread. It is meant for status pages and
-        alerts. A readiness probe must not use it, because one bad edit would take all replicas away.
+        This sends no request, is never awaited, and is safe from any thread.
         """
         return self._caller.problems.current()
 

@@ -59,6 +59,10 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
         self._check_endpoints(settings)
         self._transport = (AsyncTransport if isinstance(self, AsyncMixin) else SyncTransport)(settings)
         self._bind(Caller(settings, self._transport))
+        reporter = self._caller.problems.reporter
+        self._watch_stream.reporter = reporter("the watches")
+        self._prev_kv_stream.reporter = reporter("the watches with previous values")
+        self._lease_stream.reporter = reporter("the renewals of leases")
         if settings.follow_members is not None:
             self._transport.on_channel = MemberFollower(self._caller, settings.follow_members).start
 
@@ -98,7 +102,7 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
 
     def _close_streams(self) -> None:
         self._caller.is_closed = True
-        self._caller.problems.close()
+        self._caller.problems.is_closed = True
         self._watch_stream.close()
         self._prev_kv_stream.close()
         self._lease_stream.close()

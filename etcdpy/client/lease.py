@@ -1,6 +1,7 @@
 """Leases that are renewed in the background, and the other RPCs of the Lease service."""
 
 import math
+import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
@@ -52,6 +53,7 @@ class BaseLease:
         self._client = client
         self._stream = stream
         self._handle = handle
+        self._reporter = stream.caller.problems.reporter(f"lease {self.id:x}")
 
     @property
     def id(self) -> int:
@@ -81,6 +83,7 @@ class BaseLease:
         """If the lease is lost, raise the error that caused the loss."""
         if (error := self._stream.find_loss(self._handle)) is not None:
             self._handle.is_end_known = True
+            self._reporter.close()
             raise error
 
     def on_lost(self, callback: Callable[[], object]) -> None:
@@ -109,6 +112,7 @@ class BaseLease:
         self._stream.expire_if_due(self.id)
         await self._stream.caller.transport.finish_callbacks()
         self._handle.is_end_known = True
+        self._reporter.close()
         return True
 
     @sync_or_async
@@ -119,6 +123,7 @@ class BaseLease:
     @sync_or_async
     async def release(self) -> None:
         """Stop renewing the lease without revoking it, so that it expires."""
+        self._reporter.close()
         self._stream.remove(self._handle)
 
     @sync_or_async
@@ -136,6 +141,7 @@ class BaseLease:
     async def _revoke(self, *, repeatable: bool = False) -> EtcdError | None:
         """Revoke the lease. Return the error with which it had been lost before, if any."""
         self._handle.is_given_up = True
+        self._reporter.close()
         self._stream.remove(self._handle)
         error = self._stream.find_loss(self._handle)
         # The server may still have the lease if it was released, or if asyncio cancelled its renewals at
@@ -184,7 +190,7 @@ class LeaseCalls(Calls):
         Raises:
             LeaseExists: the id is in use.
         """
-        return await self._lease(ttl, id)
+        return _reporting_loss(await self._lease(ttl, id))
 
     async def _lease(self, ttl: int, id: int, *, repeatable: bool = False) -> Lease | AsyncLease:
         granted_at = lease_stream.clock()
@@ -219,7 +225,7 @@ class LeaseCalls(Calls):
         # Behind etcd's gRPC proxy, this can time out for a lease that is already being renewed.
         renewed_at = lease_stream.clock()
         ttl = await self._keep_alive_once(lease_id(lease))
-        return self._start_renewing(lease_id(lease), ttl, renewed_at)
+        return _reporting_loss(self._start_renewing(lease_id(lease), ttl, renewed_at))
 
     @sync_or_async
     async def grant(self, ttl: int, *, id: int = 0) -> int:
@@ -274,3 +280,17 @@ class LeaseCalls(Calls):
         if response.TTL < 0:
             raise LeaseNotFound(TEXT_NOT_FOUND, grpc.StatusCode.NOT_FOUND)
         return TimeToLive(response.ID, response.TTL, response.grantedTTL, list(response.keys))
+
+
+def _reporting_loss[T: BaseLease](lease: T) -> T:
+    """Make a loss a problem, until the program has handled it or has let go of the object."""
+    handle, reporter = lease._handle, lease._reporter
+
+    def report() -> None:
+        error = handle.loss_error
+        if error and not (handle.is_end_known or handle.on_lost or isinstance(error, Cancelled)):
+            reporter.report(f"lost: {error}")
+
+    handle.on_end.append(report)
+    weakref.finalize(lease, reporter.drop)
+    return lease

@@ -1,14 +1,8 @@
 """Lists what is wrong in the parts that a client runs in the background, and logs each problem once.
 
-A part gets a `Reporter` from its caller, which all copies of a client share:
-
-    reporter = client._caller.problems.reporter(f"the registration of {key!r}")
-    reporter.report(f"it is lost: {error}")   # after each failed attempt; only the first one is logged
-    reporter.resolve()                        # after each success; logged only if the problem was
-    reporter.close()                          # the part is closed; later reports are ignored
-
-A reporter has one problem at a time, so a part that can fail in two independent ways has two reporters.
-The methods never wait, and can be called from any thread. Their texts must contain no secrets.
+A part calls `client._caller.problems.reporter(what)`, and then `report` after each failure, `resolve` after
+each success, and `close` at its end. These never wait, and any thread can call them. A reporter has one
+problem at a time. Its texts must contain no secrets.
 """
 
 import logging
@@ -26,13 +20,7 @@ _log: Final = logging.getLogger("etcdpy.client")
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Something that does not work now. `dataclasses.asdict` turns it into data for JSON.
-
-    Attributes:
-        what: the part of the client, such as a view.
-        why: the latest cause.
-        since: when it stopped working, as `time.time()`.
-    """
+    """A part that does not work, the latest cause, and the Unix time of its first failure."""
 
     what: str
     why: str
@@ -45,7 +33,7 @@ class Problems:
     def __init__(self) -> None:
         self._lock = forks.new_lock()
         self._open: dict[Reporter, Problem] = {}
-        self._is_closed = False
+        self.is_closed = False
         forks.register(self)
 
     def reporter(self, what: str, *, survives_fork: bool = False) -> Reporter:
@@ -55,74 +43,62 @@ class Problems:
     def current(self) -> list[Problem]:
         """Return the problems that have outlasted their grace, oldest first."""
         forks.reset_if_forked()
-        with self._lock:
-            found = list(self._open.items())
-        return [problem for reporter, problem in found if reporter._announce()]
-
-    def close(self) -> None:
-        """Drop all problems, and ignore later reports."""
-        with self._lock:
-            self._is_closed = True
-            self._open.clear()
+        return [problem for reporter, problem in self._open.copy().items() if reporter._announce()]
 
     def after_fork(self) -> None:
         """Drop the problems of the parts that stay in the parent."""
         self._open = {part: problem for part, problem in self._open.items() if part._survives_fork}
 
 
+@dataclass(eq=False)
 class Reporter:
     """Reports the problem of one part, and its end."""
 
-    def __init__(self, problems: Problems, what: str, survives_fork: bool) -> None:
-        self._problems = problems
-        self._what = what
-        self._survives_fork = survives_fork
-        self._is_closed = False
-        self._is_logged = False
-        self._due_at = 0.0
+    _problems: Problems
+    _what: str
+    _survives_fork: bool
+    _is_closed: bool = False
+    _is_logged: bool = False
+    _due_at: float = 0.0
 
     def report(self, why: str, *, grace_s: float = 0.0, trace: BaseException | None = None) -> None:
-        """Record that the part does not work. A repeated report only updates the cause.
+        """Record a failure, and log the first one, with the traceback of `trace`.
 
-        Args:
-            grace_s: stay silent if the problem is resolved within this time, usually `BLIP_S`. No timer runs:
-                the first report or listing after that time logs the problem.
-            trace: an exception whose traceback goes into the log.
+        A problem stays silent for `grace_s`. No timer runs, so the next report or listing then logs it.
         """
-        problems = self._problems
         due_at = time.monotonic() + grace_s
-        with problems._lock:
-            if self._is_closed or problems._is_closed:
+        with self._problems._lock:
+            if self._is_closed:
                 return
-            known = problems._open.get(self)
-            problems._open[self] = Problem(self._what, why, known.since if known else time.time())
+            known = self._problems._open.get(self)
+            since = known.since if known else time.time_ns() / 1e9
+            self._problems._open[self] = Problem(self._what, why, since)
             self._due_at = min(self._due_at, due_at) if known else due_at
-            self._is_logged &= known is not None
         self._announce(trace)
 
     def resolve(self) -> None:
         """Record that the part works. This is cheap if it had no problem."""
-        if self not in self._problems._open:
-            return
+        if self in self._problems._open and self.drop():
+            _log.warning("%s: works again", self._what)
+
+    def drop(self) -> bool:
+        """Forget the problem without a log line. Return whether it had been logged."""
         with self._problems._lock:
-            problem = self._problems._open.pop(self, None)
-            is_logged = self._is_logged
-        if problem is not None and is_logged:
-            _log.warning("%s: works again after %.0f s", self._what, time.time() - problem.since)
+            was_logged, self._is_logged = self._is_logged, False
+            return self._problems._open.pop(self, None) is not None and was_logged
 
     def close(self) -> None:
-        """Drop the problem without a log line, and ignore later reports."""
-        with self._problems._lock:
-            self._is_closed = True
-            self._problems._open.pop(self, None)
+        """Drop the problem, and ignore later reports."""
+        self._is_closed = True
+        self.drop()
 
     def _announce(self, trace: BaseException | None = None) -> bool:
         """Return whether there is a problem whose grace is over, and log it the first time."""
         with self._problems._lock:
             problem = self._problems._open.get(self)
-            if problem is None or time.monotonic() < self._due_at:
+            if problem is None or self._problems.is_closed or time.monotonic() < self._due_at:
                 return False
-            is_new, self._is_logged = not self._is_logged, True
-        if is_new:
+            was_logged, self._is_logged = self._is_logged, True
+        if not was_logged:
             _log.warning("%s: %s", problem.what, problem.why, exc_info=trace)
         return True

@@ -13,6 +13,7 @@ from typing import Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.client.settings import BadEndpoint, Endpoint, Settings, needs_tls
+from etcdpy.client.transport.retry import REFUSAL_PAUSE_S_MAX
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.transport.caller import Caller
 
@@ -37,12 +38,16 @@ class MemberFollower:
             self._caller.transport.run_in_background(self._run(), "members")
 
     async def _run(self) -> None:
+        reporter = self._caller.problems.reporter("following the members")
         while not self._caller.is_closed:
+            pause_s = self._interval_s
             try:
                 await self._update()
+                reporter.resolve()
             except (EtcdError, OSError) as error:
-                _LOG.debug("cannot read the member list: %s", error)
-            await self._caller.transport.sleep(self._interval_s)
+                reporter.report(f"cannot read the member list: {error}")
+                pause_s = min(pause_s, REFUSAL_PAUSE_S_MAX)
+            await self._caller.transport.sleep(pause_s)
 
     async def _update(self) -> None:
         caller = self._caller

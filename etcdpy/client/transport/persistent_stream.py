@@ -12,6 +12,7 @@ import grpc
 lazy from google.protobuf.message import Message
 
 from etcdpy.client.errors import Cancelled, Closed, EtcdError, error_from_rpc
+from etcdpy.client.problems import BLIP_S
 from etcdpy.client.transport import Stream, forks
 from etcdpy.client.transport.retry import (
     AUTHENTICATIONS_MAX,
@@ -38,6 +39,8 @@ class PersistentStream[Request: Message, Response: Message](ABC):
         self._lock = caller.transport.new_lock()
         self.last_error: EtcdError | None = None
         """The error that ended the last stream. Reset to None when a new stream gets a response."""
+        self.reporter = caller.problems.reporter(name)
+        self.reporter.close()  # most owners of a stream report its failures in their own way
         self._rpc = rpc
         self._name = name
         self._stream: Stream[Request, Response] | None = None
@@ -105,6 +108,7 @@ class PersistentStream[Request: Message, Response: Message](ABC):
         """Record that the server has accepted the token of this stream."""
         self._is_token_confirmed = True
         self._rejected_tokens = 0
+        self.reporter.resolve()
 
     @property
     def is_token_unconfirmed(self) -> bool:
@@ -132,8 +136,10 @@ class PersistentStream[Request: Message, Response: Message](ABC):
 
     def close_if_idle(self) -> None:
         """Close the stream if it is no longer needed."""
-        if self._stream is not None and not self.is_needed():
-            self._stream.cancel()
+        if not self.is_needed():
+            self.reporter.drop()
+            if self._stream is not None:
+                self._stream.cancel()
 
     def close(self) -> None:
         """End the stream because the client is being closed."""
@@ -175,7 +181,9 @@ class PersistentStream[Request: Message, Response: Message](ABC):
                     continue
                 if error is not None and not self.can_reopen(error):
                     self.on_failure(error)
+                    self.reporter.drop()
                     continue
+                self.reporter.report(f"not connected: {error or 'the stream has ended'}", grace_s=BLIP_S)
             if error is None or not is_token_refused(error):
                 self.caller.mark_failed(target)
             pause_s = backoff.next_s()

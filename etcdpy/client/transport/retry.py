@@ -28,6 +28,8 @@ Code = grpc.StatusCode
 
 PAUSE_MIN_S: Final = 0.025
 PAUSE_MAX_S: Final = 0.5
+# The longest pause of a background part after an error that is likely to persist, such as a wrong password.
+REFUSAL_PAUSE_S_MAX: Final = 5.0
 # With these codes, a member may have received and executed the request.
 _OUTCOME_UNKNOWN: Final = frozenset(
     {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.INTERNAL, Code.ABORTED}

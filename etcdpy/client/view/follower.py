@@ -1,6 +1,5 @@
 """Keeps a view's snapshot current: runs one session after another, and applies their keys and events."""
 
-import logging
 import math
 import time
 from collections.abc import Callable
@@ -18,6 +17,7 @@ from etcdpy.client.errors import (
     ForkError,
     OutOfRange,
 )
+from etcdpy.client.problems import BLIP_S
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.retry import is_stream_interrupted
@@ -42,8 +42,6 @@ PROGRESS_PAUSE_S_MIN: Final = 0.01
 STALL_S: Final = 1.0
 # Retry delay after an error that is likely to persist, such as a missing permission.
 REFUSAL_PAUSE_S: Final = 2.0
-
-_log: Final = logging.getLogger("etcdpy.client")
 
 
 class Follower:
@@ -98,7 +96,9 @@ class Follower:
         """The revisions that callers are waiting for."""
         self._load_steps = 0
         self._load_steps_max = 0
-        self._undecodable: list[Entry] = []
+        self._undecodable: dict[bytes, Entry] = {}
+        self._connection = caller.problems.reporter(f"the view of {keys!r}", survives_fork=not is_async)
+        self._values = caller.problems.reporter(f"the values of {keys!r}", survives_fork=not is_async)
         forks.register(self)
 
     @property
@@ -131,9 +131,7 @@ class Follower:
                 steps = self._load_steps_max
                 await self.changed.wait_for(lambda: bool(self.snapshot.revision) or self.has_ended, timeout)
                 self.check_open()
-            wait_s = self._caller.settings.dial_timeout
-            if not await self.changed.wait_for(lambda: not self.is_stale, wait_s):
-                _log.warning("the view of %r starts from a member's local data, and may be stale", self.keys)
+            await self.changed.wait_for(lambda: not self.is_stale, self._caller.settings.dial_timeout)
         except BaseException:
             self.close()
             raise
@@ -180,6 +178,8 @@ class Follower:
     def close(self) -> None:
         """Stop following, because the user has closed the view."""
         self.is_closed_by_user = True
+        self._connection.close()
+        self._values.close()
         self._end(Closed("the view is closed"))
 
     # Forks.
@@ -222,6 +222,7 @@ class Follower:
         try:
             await self._run_sessions()
         except Exception as error:
+            self._connection.report(f"ended by {type(error).__name__}")
             self._end(EtcdError(f"the view has failed: {error!r}"))
             raise
         finally:
@@ -249,10 +250,10 @@ class Follower:
         with self.lock:
             if not self._is_needed():
                 return
-            is_new = type(error) is not type(self.error)
             self.error = error
-        if is_new and self.snapshot.revision:
-            _log.warning("the watch of %r is not connected: %s", self.keys, error)
+        if self.snapshot.revision:
+            is_blip = _is_temporary(error) and not isinstance(error, DeadlineExceeded)
+            self._connection.report(f"not connected: {error}", grace_s=BLIP_S if is_blip else 0.0)
         if isinstance(error, ForkError) or not (self.snapshot.revision or _is_temporary(error)):
             self._end(error)
 
@@ -306,6 +307,7 @@ class Follower:
                 self._count_load_step()
                 await self._caller.transport.sleep(0)
                 self.check_open()
+        self._undecodable = {key: entry for key, entry in entries.items() if entry.error is not None}
         return snapshot_of(revision, entries)
 
     def _count_load_step(self) -> None:
@@ -370,6 +372,7 @@ class Follower:
             for event in batch.events:
                 kv = event.kv
                 if kv.mod_revision > known:
+                    self._undecodable.pop(kv.key, None)
                     entry = None if event.type == kv_pb2.Event.DELETE else self._new_entry(kv, find)
                     written[kv.key] = entry
                     writes.append((kv.key, entry, kv.mod_revision))
@@ -388,7 +391,7 @@ class Follower:
             # Drop the traceback, which would keep our stack frames and everything they reference alive.
             entry.error = error.with_traceback(None)
             entry.is_listed = not self._omits_invalid
-            self._undecodable.append(entry)
+            self._undecodable[key] = entry
             if self._keep_last_good and (previous := find_previous(key)) is not None:
                 entry.value = previous.value
                 entry.has_value = previous.has_value
@@ -402,13 +405,19 @@ class Follower:
         is_stale: bool = False,
     ) -> None:
         """Publish a snapshot. If `transitions` is None, each reader diffs it against the last one it saw."""
-        if self._undecodable:
-            first = self._undecodable[0]
+        if is_stale:
+            grace_s = self._caller.settings.dial_timeout
+            self._connection.report("started from a member's local data, and may be stale", grace_s=grace_s)
+        else:
+            self._connection.resolve()
+        if first := next(iter(self._undecodable.values()), None):
             others = len(self._undecodable) - 1
             more = f" (and {others} more)" if others else ""
+            # Decoders quote values, which may be secrets, so the error's text is left out.
             kind = type(first.error).__name__
-            _log.warning("cannot decode the value of %r%s: %s: %s", first.key, more, kind, first.error)
-            self._undecodable = []
+            self._values.report(f"cannot decode the value of {first.key!r}{more}: {kind}")
+        else:
+            self._values.resolve()
         if self.before_publish is not None:
             self.before_publish(snapshot, transitions)
         size_bytes = backlog_bytes(transitions) if transitions else 0

@@ -37,6 +37,7 @@ class LibraryCalls(LineCalls, SyncMixin):
 
     def __init__(self, client: CommandClient) -> None:
         self._bind(client.caller)
+        client.caller.problems.is_closed = True  # the command reports a lost lease itself
         self._timeout = None
 
 
