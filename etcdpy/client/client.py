@@ -14,6 +14,7 @@ from etcdpy.client.recipes.transaction import ATTEMPTS_MAX, AsyncTransaction, Tr
 from etcdpy.client.recipes.waiting_line import LineCalls
 from etcdpy.client.settings import (
     DEFAULT_ENDPOINT,
+    Password,
     Settings,
     SettingsArguments,
     Tls,
@@ -48,7 +49,7 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
         endpoints: str | Iterable[str] = DEFAULT_ENDPOINT,
         *,
         user: str | None = None,
-        password: str | None = None,
+        password: Password | None = None,
         tls: Tls | None = None,
         timeout: float | None = _TIMEOUT_S,
         settings: Settings | None = None,
@@ -59,10 +60,9 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
         self._check_endpoints(settings)
         self._transport = (AsyncTransport if isinstance(self, AsyncMixin) else SyncTransport)(settings)
         self._bind(Caller(settings, self._transport))
-        reporter = self._caller.problems.reporter
-        self._watch_stream.reporter = reporter("the watches")
-        self._prev_kv_stream.reporter = reporter("the watches with previous values")
-        self._lease_stream.reporter = reporter("the renewals of leases")
+        self._watch_stream.reporter = self._caller.problems.reporter("the watches")
+        self._prev_kv_stream.reporter = self._caller.problems.reporter("the watches with previous values")
+        self._lease_stream.reporter = self._caller.problems.reporter("the renewals of leases")
         if settings.follow_members is not None:
             self._transport.on_channel = MemberFollower(self._caller, settings.follow_members).start
 

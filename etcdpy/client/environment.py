@@ -5,7 +5,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
+lazy from pathlib import Path
 
+from etcdpy.client.errors import AuthFailed
 from etcdpy.client.etcdctl_settings import (
     KEEPALIVE_TIME_S_MIN,
     VARIABLE_PREFIX,
@@ -65,9 +67,31 @@ def read_context_settings(name: str, given: Mapping[str, Any]) -> Settings:
     """Build settings like `read_settings`, but from the file of a context instead of the environment."""
     path = find_context(name, "`from_context`")
     try:
-        return _build_settings(read_context(path), given)
+        variables = read_context(path)
+        settings = _build_settings(variables, given)
     except (FileError, ValueError) as error:
         raise ValueError(f"{path}: {error}") from None
+    if settings.password is None or "password" in given:
+        return settings
+    unused = [settings.password]  # the first login needs no file
+    return replace(settings, password=lambda: unused.pop() if unused else _reread(path, variables, given))
+
+
+def _reread(path: Path, before: Variables, given: Mapping[str, Any]) -> Any:
+    """Return a context's current password. That of another login must not be sent to this cluster."""
+    try:
+        now = read_context(path)
+        found = _read_credentials(now, given)
+        is_same_user = found.get("user") == _read_credentials(before, given)["user"]
+        if not is_same_user or _cluster_names(now).isdisjoint(_cluster_names(before)):
+            raise ValueError("it now names another user or cluster")
+    except (FileError, OSError, ValueError) as error:
+        raise AuthFailed(f"{path}: {error}") from None
+    return found["password"]
+
+
+def _cluster_names(variables: Variables) -> set[str]:
+    return set(split_list(_text(variables, "discovery-srv") or _text(variables, "endpoints")))
 
 
 def _build_settings(variables: Variables, given: Mapping[str, Any]) -> Settings:

@@ -128,7 +128,7 @@ class LeaseExists(FailedPrecondition):
 
 
 class AuthFailed(InvalidArgument):
-    """The user is unknown or the password is wrong."""
+    """The user is unknown, or the password is wrong or cannot be read."""
 
 
 class WatchEnded(EtcdError):

@@ -3,7 +3,7 @@
 import os
 import re
 import ssl
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Final, TypedDict
 from urllib.parse import quote, urlsplit
@@ -23,6 +23,7 @@ lazy from etcdpy.net.tls.identity import alternative_names, common_name
 lazy from etcdpy.net.web_proxy import WebProxy, has_proxy
 
 type Option = tuple[str, int | str]
+type Password = str | os.PathLike[str] | Callable[[], str]
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 DEFAULT_PORT: Final = 2379
@@ -84,7 +85,8 @@ class Settings:
     Attributes:
         endpoints: `host:port`, `http://…`, `https://…`, `unix:///path` or `unixs:///path`. The client tries
             them in order, and stays with the first working endpoint until it fails.
-        user, password: for clusters with authentication. Set both or neither.
+        user, password: for clusters with authentication. Set both or neither. The password is text, the
+            `Path` of a file, or a plain function. The file or function is read again when a login fails.
         token: a token obtained elsewhere, used instead of user and password. The client cannot renew it.
         tls: used for `https` and `unixs`, and for endpoints without a scheme. A client with TLS accepts no
             `http` endpoint.
@@ -107,7 +109,7 @@ class Settings:
 
     endpoints: tuple[str, ...] = (DEFAULT_ENDPOINT,)
     user: str | None = None
-    password: str | None = field(default=None, repr=False)
+    password: Password | None = field(default=None, repr=False)
     token: str | None = field(default=None, repr=False)
     tls: Tls | None = None
     timeout: float | None = 10.0
@@ -207,7 +209,7 @@ class SettingsArguments(TypedDict, total=False):
 
     endpoints: str | Iterable[str]
     user: str | None
-    password: str | None
+    password: Password | None
     token: str | None
     tls: Tls | None
     timeout: float | None

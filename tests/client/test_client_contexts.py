@@ -36,7 +36,7 @@ def test_arguments_override_the_file(file, kind):
     login = "ETCDCTL_USER=root\nexport ETCDCTL_PASSWORD=' pä$s'\n"
     file.write_text(f"{ENDPOINT}{login}ETCDCTL_DIAL_TIMEOUT=7s\nETCDCTL_COMMAND_TIMEOUT=8s\nOTHER=1", "utf-8")
     found = kind.from_context("prod", timeout=3)._caller.settings
-    assert (found.user, found.password, found.token, found.tls) == ("root", " pä$s", None, None)
+    assert (found.user, found.password(), found.token, found.tls) == ("root", " pä$s", None, None)
     assert (found.dial_timeout, found.timeout) == (7, 3)
 
 

@@ -9,6 +9,7 @@ import pytest
 from etcdpy.client import Client, EtcdError, PermissionDenied, Settings, Tls, op, prefix
 from etcdpy.client.recipes import discovery
 from etcdpy.client.sync_async import run_sync
+from etcdpy.client.transport import retry
 from etcdpy.client.view import follower as view_follower
 from etcdpy.client.view import session as view_session
 from etcdpy.client.watch.stream import ReceivedBatch, Stage
@@ -254,7 +255,7 @@ def test_list_and_watch_come_from_one_cluster(shared_server, server):
 
 @pytest.mark.parametrize("error", [OSError("ca.pem is missing"), RuntimeError("can't start new thread")])
 def test_view_and_registration_outlive_local_errors(shared_server, monkeypatch, error):
-    monkeypatch.setattr(view_follower, "REFUSAL_PAUSE_S", 0.01)
+    monkeypatch.setattr(retry, "REFUSAL_PAUSE_S_MAX", 0.01)
     monkeypatch.setattr(discovery, "PAUSE_MAX_S", 0.01)
     settings = Settings(endpoints=shared_server.endpoint, timeout=WAIT_S, keepalive_time=600)  # no checks
     with Client(settings=settings) as client, Client(settings=settings) as other:
@@ -297,7 +298,7 @@ def test_frozen_member_is_left_and_a_lost_leader_is_reported(either_servers, con
 
 
 def test_view_outlives_its_token_and_its_permission(either_servers, connect_both, monkeypatch):
-    monkeypatch.setattr(view_follower, "REFUSAL_PAUSE_S", 0.01)
+    monkeypatch.setattr(retry, "REFUSAL_PAUSE_S_MAX", 0.01)
     monkeypatch.setattr(view_follower, "STALL_S", 0.05)
     with either_servers.single("--bcrypt-cost=4") as server, server.client() as anonymous:
         for name in ("root", "reader"):

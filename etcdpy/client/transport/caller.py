@@ -4,9 +4,11 @@
 """
 
 import copy
+import os
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 lazy import random
 
@@ -30,7 +32,7 @@ from etcdpy.client.settings import BadEndpoint, Endpoint, Settings, needs_tls
 from etcdpy.client.transport.cluster_choice import ClusterChoice
 from etcdpy.client.transport.retry import Attempts, Backoff, Decision, is_unprocessed
 from etcdpy.client.transport.token_cache import TokenCache
-from etcdpy.foundation.text_input import find_wrapping
+from etcdpy.foundation.text_input import find_wrapping, read_password_file
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.namespace import Namespace
 lazy from etcdpy.client.transport import Metadata, Transport
@@ -55,6 +57,7 @@ class _SharedState:
     """State that a `Caller` shares with its copies."""
 
     is_closed: bool = False
+    password: str = field(default="", repr=False)
 
 
 class Caller:
@@ -368,8 +371,37 @@ class Caller:
         return "" if self.settings.user is None else await self._token_cache.get(deadline)
 
     async def _authenticate(self, deadline: float | None) -> str:
+        """Log in with the last password. Read it again only if that fails, as its file may be ahead."""
+        password = self._shared.password or await self._read_password()
+        try:
+            return await self._log_in(password, deadline)
+        except AuthFailed:
+            if (new := await self._read_password()) == password:
+                raise
+        return await self._log_in(new, deadline)
+
+    async def _read_password(self) -> str:
+        source = self.settings.password
+        read = partial(read_password_file, os.fspath(source)) if isinstance(source, os.PathLike) else source
+        if not callable(read):
+            return read or ""
+        try:
+            found: object = await self.transport.run_blocking(read)
+            if not isinstance(found, str):
+                raise AuthFailed(f"its function has returned {type(found).__name__} instead of str")
+        except Exception as error:
+            # The error of a user's function may quote the password.
+            is_ours = read is not source or isinstance(error, AuthFailed)
+            cause = error if is_ours else f"its function has raised {type(error).__name__}"
+            raise AuthFailed(
+                f"cannot read the password: {cause}", grpc.StatusCode.INVALID_ARGUMENT
+            ) from error
+        self._shared.password = found
+        return found
+
+    async def _log_in(self, password: str, deadline: float | None) -> str:
         left = None if deadline is None else max(deadline - time.monotonic(), 0.0)
-        request = pb.AuthenticateRequest(name=self.settings.user, password=self.settings.password)
+        request = pb.AuthenticateRequest(name=self.settings.user, password=password)
         try:
             return (await self.call(rpcs.AUTHENTICATE, request, timeout=left)).token
         except AuthFailed as error:

@@ -11,7 +11,7 @@ lazy from contextlib import AbstractContextManager
 import grpc
 lazy from google.protobuf.message import Message
 
-from etcdpy.client.errors import Cancelled, Closed, EtcdError, error_from_rpc
+from etcdpy.client.errors import AuthFailed, Cancelled, Closed, EtcdError, error_from_rpc
 from etcdpy.client.problems import BLIP_S
 from etcdpy.client.transport import Stream, forks
 from etcdpy.client.transport.retry import (
@@ -85,6 +85,8 @@ class PersistentStream[Request: Message, Response: Message](ABC):
         """Return whether to open a new stream after this error, instead of calling `on_failure`."""
         if isinstance(error, Closed):
             return False
+        if isinstance(error, AuthFailed):  # a fixed password never gets better
+            return self.is_needed() and not isinstance(self.caller.settings.password, str | bytes)
         if is_token_refused(error):
             return self._can_authenticate()
         return is_stream_interrupted(error)
@@ -168,6 +170,8 @@ class PersistentStream[Request: Message, Response: Message](ABC):
                 self._is_running = False
                 self.on_failure(self.background_error(error))
             raise
+        finally:
+            self.reporter.drop()
 
     async def _run_streams(self) -> None:
         backoff = self.caller.new_backoff()
@@ -181,12 +185,11 @@ class PersistentStream[Request: Message, Response: Message](ABC):
                     continue
                 if error is not None and not self.can_reopen(error):
                     self.on_failure(error)
-                    self.reporter.drop()
                     continue
                 self.reporter.report(f"not connected: {error or 'the stream has ended'}", grace_s=BLIP_S)
             if error is None or not is_token_refused(error):
                 self.caller.mark_failed(target)
-            pause_s = backoff.next_s()
+            pause_s = backoff.next_s(is_refusal=isinstance(error, AuthFailed))
             if pause_s:
                 await self.caller.transport.sleep(pause_s)
 

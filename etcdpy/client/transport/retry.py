@@ -123,9 +123,11 @@ class Backoff:
         self._rng = rng
         self._failures = 0
 
-    def next_s(self) -> float:
-        """Return the pause in seconds after one more failure."""
+    def next_s(self, *, is_refusal: bool = False) -> float:
+        """Return the pause in seconds after one more failure. Another endpoint does not cure a refusal."""
         self._failures += 1
+        if is_refusal:
+            return min(0.1 * (1 << min(self._failures, 10)), REFUSAL_PAUSE_S_MAX)
         rounds, position = divmod(self._failures, self._endpoint_count)
         if position:
             return 0.0

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 import grpc
 
-from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, error_from_status
+from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError
 from etcdpy.client.transport import Transport, forks
 
 
@@ -91,4 +91,4 @@ class TokenCache:
         if not await self._changed.wait_for(lambda: fetch.is_over, left):
             raise DeadlineExceeded("the token was not fetched in time", grpc.StatusCode.DEADLINE_EXCEEDED)
         if fetch.refusal is not None:
-            raise error_from_status(fetch.refusal.code, fetch.refusal.text)
+            raise AuthFailed(fetch.refusal.text, fetch.refusal.code)

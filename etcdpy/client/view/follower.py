@@ -40,8 +40,6 @@ BUSY_PAUSE_S: Final = 0.005
 PROGRESS_PAUSE_S_MIN: Final = 0.01
 # Reload all keys if a caller waits for a revision and the view makes no progress for this long.
 STALL_S: Final = 1.0
-# Retry delay after an error that is likely to persist, such as a missing permission.
-REFUSAL_PAUSE_S: Final = 2.0
 
 
 class Follower:
@@ -238,9 +236,7 @@ class Follower:
                 backoff.reset()
             self._handle_failure(error)
             if self._is_needed():
-                await self._caller.transport.sleep(
-                    backoff.next_s() if _is_temporary(error) else REFUSAL_PAUSE_S
-                )
+                await self._caller.transport.sleep(backoff.next_s(is_refusal=not _is_temporary(error)))
 
     def _is_needed(self) -> bool:
         return not self.has_ended and not self._caller.is_closed
@@ -411,11 +407,9 @@ class Follower:
         else:
             self._connection.resolve()
         if first := next(iter(self._undecodable.values()), None):
-            others = len(self._undecodable) - 1
-            more = f" (and {others} more)" if others else ""
             # Decoders quote values, which may be secrets, so the error's text is left out.
-            kind = type(first.error).__name__
-            self._values.report(f"cannot decode the value of {first.key!r}{more}: {kind}")
+            why = f"cannot decode the value of {first.key!r}: {type(first.error).__name__}"
+            self._values.report(f"{why} (invalid keys: {len(self._undecodable)})")
         else:
             self._values.resolve()
         if self.before_publish is not None:

@@ -13,7 +13,7 @@ import grpc
 
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.base import Calls
-from etcdpy.client.errors import Closed, DeadlineExceeded
+from etcdpy.client.errors import AuthFailed, Closed, DeadlineExceeded
 from etcdpy.client.keys import Keys, bounds
 from etcdpy.client.results import Batch, Event, event
 from etcdpy.client.sync_async import (
@@ -290,8 +290,10 @@ class WatchCalls(Calls):
         other = self._prev_kv_stream
         if prev_kv:
             stream, other = other, stream
-        watch = cls(stream, keys, request, self._caller.namespace, other)
         deadline = self._caller.deadline(self._timeout)
+        if isinstance(stream.last_error, AuthFailed):  # the stream is backing off, and would fail us late
+            await self._caller.token(deadline)
+        watch = cls(stream, keys, request, self._caller.namespace, other)
         try:
             await watch._wait_created(None if deadline is None else max(deadline - time.monotonic(), 0.0))
         except BaseException:

@@ -38,6 +38,7 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import (
     TEXT_COMPACTED,
     TEXT_PERMISSION_DENIED,
+    AuthFailed,
     CompactedError,
     EtcdError,
     ForkError,
@@ -238,6 +239,9 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
                 self._send_create(watch)
 
     def can_reopen(self, error: EtcdError) -> bool:
+        if isinstance(error, AuthFailed):  # a call is waiting for each of these
+            for watch in [watch for watch in self._watches if not watch.was_created]:
+                self._end_watch(watch, error)
         if not (_TOO_LARGE.search(error.text) and may_have_been_applied(error)):  # excludes large requests
             return super().can_reopen(error)
         unsplit = [watch for watch in self._watches if watch.request.fragment and not watch.needs_fragments]
