@@ -112,11 +112,15 @@ def test_write_to_an_older_cluster_that_was_never_seen_is_not_acknowledged(sites
     assert client.at(old.endpoint).get("site").value == b"old"
 
 
-def test_cluster_far_behind_stays_the_older_one(sites, connect_running, monkeypatch):
+def test_cluster_far_behind_is_refused_while_its_successor_restarts(sites, connect_running, monkeypatch):
     monkeypatch.setattr(cluster_choice, "REPLACED_REVISIONS", 10)
     old, new = sites
     client = connect_to(connect_running, new, old)
-    assert move(client, new) == b"old"
+    client.get("site")
+    new.kill()
+    with pytest.raises(EtcdError):
+        client.within(2).get("site")
+    new.start()
     eventually(lambda: client.get("site").value == b"new")
 
 

@@ -1,6 +1,9 @@
 """Keeps a client at the newest cluster if its endpoints lead to several, as they can after a recovery.
 
 Responses carry the cluster's id. Until a second id appears, nothing is refused and no request is added.
+
+A silent cluster gives way to an older one, unless it has replaced that one. Then it may only be restarting,
+and writes to the older one would be lost. It counts as gone once another id answers at one of its endpoints.
 """
 
 import os
@@ -31,7 +34,10 @@ class ClusterChoice:
         self._caller = caller
         self._lock = caller.transport.new_lock()
         self._chosen = 0
-        self._revision = 0
+        self._homes: set[str] = set()
+        """The endpoints at which the chosen cluster has responded. Emptied if another one responds there."""
+        self._revisions = {0: 0}
+        """The last revision of each cluster."""
         self._order: list[int] = []
         """The ids of the clusters, oldest first."""
         self._maybe_restored: set[int] = set()
@@ -53,7 +59,8 @@ class ClusterChoice:
         if header is None or not (cluster := header.cluster_id) or not header.revision:
             return
         if cluster == self._chosen and len(self._order) == 1:
-            self._revision = header.revision
+            self._revisions[cluster] = header.revision
+            self._homes.add(endpoint.text)
             return
         self._record(endpoint, header)
         surveys = self._surveys
@@ -65,19 +72,38 @@ class ClusterChoice:
             await self._caller.transport.sleep(SILENCE_S / 100)
 
     def _refusal(self, endpoint: Endpoint) -> str:
-        return f"{endpoint.text} does not serve cluster {self._chosen:x}, the newest that has responded"
+        text = f"{endpoint.text} does not serve cluster {self._chosen:x}, the newest that has responded"
+        if self._is_replaced(self._found.get(endpoint) or self._chosen):
+            return f"{text}; if that cluster was given up, restart this client"
+        return text
+
+    def _is_replaced(self, cluster: int) -> bool:
+        """Return whether a cluster is far behind the chosen one, which may still exist."""
+        behind = self._revisions[self._chosen] - self._revisions[cluster]
+        return bool(self._homes) and behind >= REPLACED_REVISIONS
+
+    def _choose(self, cluster: int) -> None:
+        if cluster != self._chosen:
+            self._chosen = cluster
+            self._homes = {endpoint.text for endpoint, found in self._found.items() if found == cluster}
 
     def _record(self, endpoint: Endpoint, header: pb.ResponseHeader) -> None:
         with self._lock:
             cluster = header.cluster_id
+            self._revisions[cluster] = header.revision if cluster else 0
             self._found[endpoint] = cluster
-            if cluster and cluster not in self._order:
-                self._order.insert(0 if header.revision < self._revision else len(self._order), cluster)
-                if 0 < self._revision - header.revision < REPLACED_REVISIONS:
+            if not cluster:
+                return
+            if cluster not in self._order:
+                behind = self._revisions[self._chosen] - header.revision
+                self._order.insert(0 if behind > 0 else len(self._order), cluster)
+                if 0 < behind < REPLACED_REVISIONS:
                     self._maybe_restored.add(cluster)
-            if cluster and cluster not in self._order[: self._order.index(self._chosen or cluster)]:
-                self._chosen = cluster
-                self._revision = header.revision
+            if cluster not in self._order[: self._order.index(self._chosen or cluster)]:
+                self._choose(cluster)
+                self._homes.add(endpoint.text)
+            elif endpoint.text in self._homes:
+                self._homes.clear()
 
     def _start_survey(self, fallback: int) -> None:
         with self._lock:
@@ -94,12 +120,13 @@ class ClusterChoice:
             responding = {await self._probe(text) for text in self._caller.endpoints} - {0}
             with self._lock:
                 best = max(responding, key=self._order.index, default=fallback)
+                best = self._chosen if self._is_replaced(best) else best
                 if best in self._maybe_restored:
                     self._order.sort(key=lambda cluster: cluster == best)
                 self._maybe_restored -= {best, *examined}
                 is_decided = best in (self._chosen, self._order[-1]) or time.monotonic() >= go_back_at
                 if is_decided:
-                    self._chosen = best
+                    self._choose(best)
                     fallback = best
                     self._surveys += 1
                     go_back_at = time.monotonic() + 2 * SILENCE_S
