@@ -15,6 +15,7 @@ from etcdpy.client.errors import EtcdError
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.settings import check_not_plain
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
+from etcdpy.client.transport import forks
 from etcdpy.client.transport.caller import DEFAULT, Caller, Timeout
 lazy from etcdpy.client.op import Operation
 lazy from etcdpy.client.problems import Problem
@@ -38,6 +39,7 @@ class Calls:
 
         This sends no request, is never awaited, and is safe from any thread.
         """
+        forks.reset_if_forked()
         return self._caller.problems.current()
 
     def within(self, timeout: float | None) -> Self:

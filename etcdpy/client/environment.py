@@ -71,7 +71,7 @@ def read_context_settings(name: str, given: Mapping[str, Any]) -> Settings:
         settings = _build_settings(variables, given)
     except (FileError, ValueError) as error:
         raise ValueError(f"{path}: {error}") from None
-    if settings.password is None or "password" in given:
+    if not isinstance(settings.password, str) or "password" in given:
         return settings
     unused = [settings.password]  # the first login needs no file
     return replace(settings, password=lambda: unused.pop() if unused else _reread(path, variables, given))

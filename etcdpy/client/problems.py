@@ -9,8 +9,7 @@ import logging
 import time
 from dataclasses import dataclass
 from typing import Final
-
-from etcdpy.client.transport import forks
+lazy from threading import RLock
 
 # An election or a switch to another member is over by then.
 BLIP_S: Final = 3.0
@@ -30,11 +29,10 @@ class Problem:
 class Problems:
     """The problems of one client and its copies."""
 
-    def __init__(self) -> None:
-        self._lock = forks.new_lock()
+    def __init__(self, lock: RLock) -> None:
+        self._lock = lock
         self._open: dict[Reporter, Problem] = {}
         self.is_closed = False
-        forks.register(self)
 
     def reporter(self, what: str, *, survives_fork: bool = False) -> Reporter:
         """Return a reporter for one part. Set `survives_fork` if the part goes on in a forked child."""
@@ -42,7 +40,6 @@ class Problems:
 
     def current(self) -> list[Problem]:
         """Return the problems that have outlasted their grace, oldest first."""
-        forks.reset_if_forked()
         return [problem for reporter, problem in self._open.copy().items() if reporter._announce()]
 
     def after_fork(self) -> None:
@@ -74,6 +71,7 @@ class Reporter:
             since = known.since if known else time.time_ns() / 1e9
             self._problems._open[self] = Problem(self._what, why, since)
             self._due_at = min(self._due_at, due_at) if known else due_at
+            self._is_logged &= known is not None  # a fork may have dropped the logged problem
         self._announce(trace)
 
     def resolve(self) -> None:

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from etcdpy.client import AsyncClient, Client, problems
+from etcdpy.client import AsyncClient, Client
 
 
 @pytest.mark.parametrize("kind", [Client, AsyncClient])
@@ -30,7 +30,7 @@ def test_a_problem_is_listed_by_all_copies_and_logged_once_like_its_end(kind, ca
 
 
 def test_a_problem_that_ends_within_its_grace_is_neither_listed_nor_logged(caplog):
-    known = problems.Problems()
+    known = Client()._caller.problems
     reporter = known.reporter("the part")
     reporter.report("a blip", grace_s=1000)
     assert known.current() == []
@@ -55,9 +55,12 @@ def test_closed_parts_and_clients_have_no_problems():
     assert client.problems() == []
 
 
-def test_a_child_keeps_only_the_problems_of_parts_that_go_on_in_it():
-    known = problems.Problems()
-    known.reporter("a lease").report("lost")
+def test_a_child_keeps_only_the_problems_of_parts_that_go_on_in_it(caplog):
+    known = Client()._caller.problems
+    leases = known.reporter("the leases")
+    leases.report("in the parent")
     known.reporter("a view", survives_fork=True).report("invalid")
     known.after_fork()
     assert [problem.what for problem in known.current()] == ["a view"]
+    leases.report("in the child")
+    assert caplog.messages[-1] == "the leases: in the child"

@@ -29,6 +29,7 @@ from etcdpy.client.errors import (
 )
 from etcdpy.client.problems import Problems
 from etcdpy.client.settings import BadEndpoint, Endpoint, Settings, needs_tls
+from etcdpy.client.transport import forks
 from etcdpy.client.transport.cluster_choice import ClusterChoice
 from etcdpy.client.transport.retry import Attempts, Backoff, Decision, is_unprocessed
 from etcdpy.client.transport.token_cache import TokenCache
@@ -74,7 +75,8 @@ class Caller:
         self.transport = transport
         self.rng = random.Random()
         self.namespace: Namespace | None = None
-        self.problems = Problems()
+        self.problems = Problems(forks.new_lock())
+        forks.register(self.problems)
         self._shared = _SharedState()
         self.on_failure: Callable[[Endpoint], None] | None = None
         self._endpoints = [Endpoint.parse(text) for text in settings.endpoints]
@@ -389,13 +391,11 @@ class Caller:
             found: object = await self.transport.run_blocking(read)
             if not isinstance(found, str):
                 raise AuthFailed(f"its function has returned {type(found).__name__} instead of str")
-        except Exception as error:
-            # The error of a user's function may quote the password.
+        except Exception as error:  # that of a user's function may quote the password
             is_ours = read is not source or isinstance(error, AuthFailed)
             cause = error if is_ours else f"its function has raised {type(error).__name__}"
-            raise AuthFailed(
-                f"cannot read the password: {cause}", grpc.StatusCode.INVALID_ARGUMENT
-            ) from error
+            text = f"cannot read the password: {cause}"
+            raise AuthFailed(text, grpc.StatusCode.INVALID_ARGUMENT) from error
         self._shared.password = found
         return found
 
