@@ -12,6 +12,7 @@
     text_input      encodings, quotes and lists in user input
     env_file        the parser of `.env` files
     yaml_events     the parser of all YAML, its limits, and the remedies for its errors
+    yaml_input      turns its events into `tokens`; `yaml_aliases` expands them
     advice          what errors say about data that cannot be used
     escaping        makes untrusted text safe to print
     similar_names   the name that a mistyped one stands for

@@ -8,9 +8,9 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from etcdpy.foundation import yaml_aliases
 from etcdpy.foundation.text_input import FileError
 from etcdpy.foundation.yaml_events import LEVELS_MAX
-from etcdpy.tools.files import yaml_aliases
 from etcdpy.tools.files.formats.content import WARNED_NAMES_MAX
 from etcdpy.tools.files.key_file import parse_key_file
 from tests.support.alias_bombs import BOMBS

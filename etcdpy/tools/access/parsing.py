@@ -6,6 +6,15 @@ from typing import Final
 
 from etcdpy.client.keys import UNBOUNDED, prefix_end
 from etcdpy.foundation.text_input import FileError, decode_source, read_password_file
+from etcdpy.foundation.tokens import (
+    Token,
+    TokenKind,
+    base64_bytes,
+    is_null,
+    map_entries,
+    quote_name,
+    token_bytes,
+)
 from etcdpy.state.auth import ROOT
 from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
 from etcdpy.storage.bolt.page import KEY_BYTES_MAX
@@ -17,15 +26,6 @@ from etcdpy.tools.files.formats.tree import nested_tokens
 from etcdpy.tools.files.key_file import syntax_of, syntax_of_dump
 from etcdpy.tools.files.output import as_text
 from etcdpy.tools.files.source import file_errors, read_source
-from etcdpy.tools.files.tokens import (
-    Token,
-    TokenKind,
-    base64_bytes,
-    is_null,
-    map_entries,
-    quote_name,
-    token_bytes,
-)
 
 _SECTIONS: Final = ("roles", "users")
 _PERMISSION_FIELDS: Final = ("allow", "prefix", "key", "from", "to")

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from etcdpy.foundation.text_input import FileError
-from etcdpy.tools.files.tokens import LIST_PROBLEM, NULL_PROBLEM, Token, TokenKind
+from etcdpy.foundation.tokens import LIST_PROBLEM, NULL_PROBLEM, Token, TokenKind
 
 _SPACE: Final = re.compile(r"[ \t\n]*")
 _SPACE_OR_COMMENTS: Final = re.compile(r"(?>[ \t\n]++|//.*+|/\*(?s:.*?)\*/|#.*+)*+")

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from etcdpy.foundation.text_input import FileError, line_at
+from etcdpy.foundation.tokens import Token, TokenKind
 from etcdpy.foundation.yaml_events import DEPTH_PROBLEM, LEVELS_MAX
-from etcdpy.tools.files.tokens import Token, TokenKind
 
 # The closing quotes are optional. Otherwise an unclosed string would be rescanned from each quote in it.
 _STRING_OR_COMMENT: Final = re.compile(

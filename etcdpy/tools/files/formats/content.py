@@ -8,7 +8,7 @@ from itertools import islice
 from typing import IO, Final
 
 from etcdpy.foundation.text_input import FileError
-from etcdpy.tools.files.tokens import quote_name
+from etcdpy.foundation.tokens import quote_name
 
 # Maximum size of an input. It is held in memory, at times in several copies.
 FILE_BYTES_MAX: Final = 256 << 20

@@ -4,10 +4,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from etcdpy.foundation.text_input import FileError
-from etcdpy.foundation.yaml_events import syntax_hint
-from etcdpy.tools.files.formats.content import KeyFile
-from etcdpy.tools.files.json_input import json_tokens
-from etcdpy.tools.files.tokens import (
+from etcdpy.foundation.tokens import (
     NULL_PROBLEM,
     Token,
     TokenKind,
@@ -17,7 +14,10 @@ from etcdpy.tools.files.tokens import (
     map_entries,
     token_bytes,
 )
-from etcdpy.tools.files.yaml_input import yaml_tokens
+from etcdpy.foundation.yaml_events import syntax_hint
+from etcdpy.foundation.yaml_input import yaml_tokens
+from etcdpy.tools.files.formats.content import KeyFile
+from etcdpy.tools.files.json_input import json_tokens
 from etcdpy.tools.files.yaml_output import BEGIN_MARK, END_MARK
 
 _FIELDS: Final = ("prefix", "keys", "base64_keys")

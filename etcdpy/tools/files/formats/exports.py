@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from etcdpy.foundation.text_input import FileError
+from etcdpy.foundation.tokens import Token, TokenKind, base64_bytes, known_fields, token_bytes
 from etcdpy.tools.files.formats.content import KeyFile
 from etcdpy.tools.files.json_input import json_tokens
-from etcdpy.tools.files.tokens import Token, TokenKind, base64_bytes, known_fields, token_bytes
 from etcdpy.tools.wording import count_text
 
 # Other fields are refused, because a misspelled `value` would otherwise store an empty one.

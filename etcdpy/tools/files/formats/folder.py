@@ -12,9 +12,9 @@ from typing import Final
 
 from etcdpy.foundation.paths import is_link
 from etcdpy.foundation.text_input import FileError
+from etcdpy.foundation.tokens import quote_name
 from etcdpy.foundation.yaml_events import LEVELS_MAX
 from etcdpy.tools.files.formats.content import FILE_BYTES_MAX, KeyFile, SizeLimit
-from etcdpy.tools.files.tokens import quote_name
 
 # Without a limit, a few folders that each have two links to the next one would yield billions of names.
 NAMES_OF_FOLDER_MAX: Final = 100

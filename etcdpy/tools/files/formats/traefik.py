@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from etcdpy.foundation.text_input import FileError, line_at
+from etcdpy.foundation.tokens import Token, TokenKind, is_null, quote_name, token_bytes
 from etcdpy.tools.files.formats.tree import Node, nested_tokens, read_nested
-from etcdpy.tools.files.tokens import Token, TokenKind, is_null, quote_name, token_bytes
 lazy from etcdpy.tools.files.formats.content import KeyFile
 
 _SECTIONS: Final = re.compile(rb"(?i)(http|tcp|udp|tls)(/|\Z)")

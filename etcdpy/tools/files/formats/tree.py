@@ -5,10 +5,7 @@ from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from etcdpy.foundation.text_input import FileError
-from etcdpy.foundation.yaml_events import DEPTH_PROBLEM, LEVELS_MAX, syntax_hint
-from etcdpy.tools.files.formats.content import FILE_BYTES_MAX, KeyFile, SizeLimit
-from etcdpy.tools.files.json_input import json_tokens
-from etcdpy.tools.files.tokens import (
+from etcdpy.foundation.tokens import (
     BRANCHES,
     Token,
     TokenKind,
@@ -17,23 +14,18 @@ from etcdpy.tools.files.tokens import (
     quote_name,
     token_bytes,
 )
+from etcdpy.foundation.yaml_aliases import expand_aliases
+from etcdpy.foundation.yaml_events import DEPTH_PROBLEM, LEVELS_MAX, syntax_hint
+from etcdpy.foundation.yaml_input import check_entry, yaml_tokens
+from etcdpy.tools.files.formats.content import FILE_BYTES_MAX, KeyFile, SizeLimit
+from etcdpy.tools.files.json_input import json_tokens
 from etcdpy.tools.files.toml_input import toml_tokens
-from etcdpy.tools.files.yaml_aliases import expand_aliases
-from etcdpy.tools.files.yaml_input import yaml_tokens
 
 # Matches Traefik's settings. This format would break them: it gives `tls: {}` no key, and Traefik sorts its
 # item numbers as text (0, 1, 10, 2).
 _TRAEFIK_SETTING: Final = re.compile(rb"(?i)(http|tcp|udp)/(routers|middlewares|services)/[^/]+/")
 # The exports of etcdctl and Consul are valid trees, but have formats of their own.
 _EXPORT_NAMES: Final = ({b"header/cluster_id", b"kvs/0/key"}, {b"0/key", b"0/flags", b"0/value"})
-# YAML accepts these as the start of a name, although the author meant something else.
-_MISREAD_NAMES: Final = (
-    (re.compile(r"//|/\*|;"), "a comment must begin with #"),
-    (re.compile(r"[\s\u200b]"), "the line is indented with an invisible character; use spaces"),
-    (re.compile("[\u2018\u201c\u201e]"), "the name has curved quotes; use straight ones"),
-)
-# YAML reads an indented `port:5432` or `port = 5432` as the value of the name above it.
-_ENTRY_AS_VALUE: Final = re.compile(r"[A-Za-z_][\w.-]*(:(?!//)| *= *[^=])")
 # YAML reads `- port: 5432` as text if the space is a no-break space, as in text from a web page.
 _ENTRY_AS_ITEM: Final = re.compile(r"[\w.-]+:[^\S \t\n]")
 
@@ -163,17 +155,9 @@ def _items(tokens: Iterator[Token], folder: bytes, item_name: Callable[[int], by
 def _entries(tokens: Iterator[Token], folder: bytes) -> Iterator[Node]:
     seen: set[str] = set()
     for token, start in map_entries(tokens):
-        _check_entry(token, start)
+        check_entry(token, start)
         name = folder + token_bytes(token)
         if token.text in seen:  # other YAML parsers silently drop the first of the two
             raise FileError(token.line, f"duplicate key {quote_name(name)}")
         seen.add(token.text)
         yield Node(token.line, folder, name, start, is_item=False)
-
-
-def _check_entry(token: Token, value: Token) -> None:
-    if value.is_unquoted and value.line > token.line and _ENTRY_AS_VALUE.match(value.text):
-        raise FileError(value.line, f"{syntax_hint(value.text)}. If this line is a value, put it in quotes")
-    for start, problem in _MISREAD_NAMES:
-        if token.is_unquoted and start.match(token.text):
-            raise FileError(token.line, f"{problem}. If this is the name, put it in quotes")

@@ -7,8 +7,8 @@ from typing import Any, Final
 import yaml
 
 from etcdpy.foundation.text_input import FileError, line_at
-from etcdpy.foundation.yaml_events import YamlError, read_events
-from etcdpy.tools.files.tokens import LIST_PROBLEM, Token, TokenKind
+from etcdpy.foundation.tokens import LIST_PROBLEM, Token, TokenKind
+from etcdpy.foundation.yaml_events import YamlError, read_events, syntax_hint
 
 # Maximum text that aliases may repeat. Without it, a few lines could take several hundred MiB.
 REPEATED_MIB_MAX: Final = 48
@@ -17,6 +17,14 @@ REPEATED_MIB_MAX: Final = 48
 _FORBIDDEN: Final = re.compile("[\0-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
 # Matches `color: #fff` and `- #fff`, which YAML reads as an empty value and a comment.
 _COMMENT_AS_VALUE: Final = re.compile(r"(?m)(:|^[ -]*-)[ \t]+#[^\s#]")
+# YAML accepts these as the start of a name, although the author meant something else.
+_MISREAD_NAMES: Final = (
+    (re.compile(r"//|/\*|;"), "a comment must begin with #"),
+    (re.compile(r"[\s\u200b]"), "the line is indented with an invisible character; use spaces"),
+    (re.compile("[\u2018\u201c\u201e]"), "the name has curved quotes; use straight ones"),
+)
+# YAML reads an indented `port:5432` or `port = 5432` as the value of the name above it.
+_ENTRY_AS_VALUE: Final = re.compile(r"[A-Za-z_][\w.-]*(:(?!//)| *= *[^=])")
 _CHOOSE_DOCUMENT: Final = "choose one with --document=N, counting from 1"
 _QUOTE_IT: Final = "are not supported; put text that begins with {} in quotes"
 
@@ -38,6 +46,15 @@ def yaml_tokens(text: str, *, is_tree: bool = False, document: int = 0) -> Itera
         yield from _convert_events(text, is_tree, document)
     except YamlError as error:
         raise FileError(error.line, f"{error}; {error.hint}") from None
+
+
+def check_entry(token: Token, value: Token) -> None:
+    """Raise FileError for a name and a value that YAML reads otherwise than their author meant."""
+    if value.is_unquoted and value.line > token.line and _ENTRY_AS_VALUE.match(value.text):
+        raise FileError(value.line, f"{syntax_hint(value.text)}. If this line is a value, put it in quotes")
+    for start, problem in _MISREAD_NAMES:
+        if token.is_unquoted and start.match(token.text):
+            raise FileError(token.line, f"{problem}. If this is the name, put it in quotes")
 
 
 def _convert_events(text: str, is_tree: bool, document: int) -> Iterator[Token]:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from etcdpy.foundation.text_input import FileError
-from etcdpy.tools.files.tokens import BRANCHES, Token, TokenKind, map_entries, quote_name, token_bytes
+from etcdpy.foundation.tokens import BRANCHES, Token, TokenKind, map_entries, quote_name, token_bytes
 
 # Maximum number of tokens that anchors, aliases and merges may store or repeat. Nine lines with ten aliases
 # each stand for a billion. A key costs about 200 bytes of memory, however short it is.

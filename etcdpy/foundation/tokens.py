@@ -5,8 +5,8 @@ from collections.abc import Container, Iterator
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.text_input import FileError
-from etcdpy.state.usage.labels import key_label
 
 # Maximum number of bytes of a key that an error quotes.
 _QUOTED_BYTES_MAX: Final = 200
@@ -96,4 +96,5 @@ def base64_bytes(token: Token) -> bytes:
 
 def quote_name(name: bytes) -> str:
     """Return the start of a name in quotes, for an error."""
-    return f'"{key_label(name[:_QUOTED_BYTES_MAX])}{"..." if len(name) > _QUOTED_BYTES_MAX else ""}"'
+    start = printable(name[:_QUOTED_BYTES_MAX].decode(errors="surrogateescape"))
+    return f'"{start}{"..." if len(name) > _QUOTED_BYTES_MAX else ""}"'
