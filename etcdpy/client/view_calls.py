@@ -81,21 +81,32 @@ class SyncViewCalls(LeaseCalls):
         """
         return run_sync(View(self, keys, decode, keep_last_good, text_keys, allow_stale)._open())
 
-    def config[T](self, prefix: Key, parse: Callable[[Any], T], *, allow_stale: bool = False) -> Config[T]:
-        """Build one object from the keys under a prefix, and build it again whenever they change.
+    def config[T](
+        self,
+        prefix: Key,
+        parse: Callable[[Any], T],
+        *,
+        default: object = None,
+        required: bool = False,
+        allow_stale: bool = False,
+    ) -> Config[T]:
+        """Build one object from stored settings, and build it again whenever they change.
 
         Args:
-            prefix: ends with `/`, or is empty.
-            parse: validates nested data, for example a pydantic model's `model_validate`. The keys are split
-                at `/` into dictionaries, and one with exactly the names 0, 1, 2 and so on becomes a list.
-                Values are `str`, or `bytes` if they are not UTF-8. If it raises, the last good object stays.
+            prefix: a key that holds JSON or YAML, or a prefix of keys if it ends with `/` or is empty.
+                Those keys are split at `/` into dictionaries, and one with exactly the names 0, 1, 2 and so
+                on becomes a list. Their values are `str`, or `bytes` if they are not UTF-8.
+            parse: validates nested data, for example a pydantic model's `model_validate`. If it raises, the
+                last good object stays.
+            default: the document, as for `Config.save`, to use while the key is missing.
+            required: treat a prefix without keys as invalid, like a missing document without a default.
             allow_stale: as for `view`.
 
         Raises:
-            InvalidValue: the keys are invalid at the start. The cause is the exception of `parse`.
+            InvalidValue: the settings are missing or invalid at the start. The cause has the reason.
             EtcdError: as for `view`.
         """
-        return run_sync(Config(self, prefix, parse, allow_stale)._open())
+        return run_sync(Config(self, prefix, parse, default, required, allow_stale)._open())
 
     def discover(self, service: Key, *, allow_stale: bool = False) -> Service:
         """Return a view of a service's instances, including instances registered by Go programs.
@@ -177,10 +188,16 @@ class AsyncViewCalls(LeaseCalls):
         return PendingResource(AsyncView(self, keys, decode, keep_last_good, text_keys, allow_stale)._open())
 
     def config[T](
-        self, prefix: Key, parse: Callable[[Any], T], *, allow_stale: bool = False
+        self,
+        prefix: Key,
+        parse: Callable[[Any], T],
+        *,
+        default: object = None,
+        required: bool = False,
+        allow_stale: bool = False,
     ) -> PendingResource[AsyncConfig[T]]:
-        """Build one object from the keys under a prefix, and keep it current; see `Client.config`."""
-        return PendingResource(AsyncConfig(self, prefix, parse, allow_stale)._open())
+        """Build one object from stored settings, and keep it current; see `Client.config`."""
+        return PendingResource(AsyncConfig(self, prefix, parse, default, required, allow_stale)._open())
 
     def discover(self, service: Key, *, allow_stale: bool = False) -> PendingResource[AsyncService]:
         """Return a view of the instances of a service; see `Client.discover`."""

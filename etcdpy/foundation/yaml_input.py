@@ -29,12 +29,13 @@ _CHOOSE_DOCUMENT: Final = "choose one with --document=N, counting from 1"
 _QUOTE_IT: Final = "are not supported; put text that begins with {} in quotes"
 
 
-def yaml_tokens(text: str, *, is_tree: bool = False, document: int = 0) -> Iterator[Token]:
+def yaml_tokens(text: str, *, is_tree: bool = False, document: int | None = 0) -> Iterator[Token]:
     """Yield the tokens of a text whose lines end with LF. Raises FileError.
 
     Args:
         is_tree: yield lists, anchors and aliases instead of refusing them.
-        document: the number of the document to read. With 0, there must be only one.
+        document: the number of the document to read. With 0, there must be only one. None is like 0,
+            for a caller that has no flag to choose one.
     """
     if found := _FORBIDDEN.search(text):
         code = f"{ord(found[0]):04X}"
@@ -57,13 +58,13 @@ def check_entry(token: Token, value: Token) -> None:
             raise FileError(token.line, f"{problem}. If this is the name, put it in quotes")
 
 
-def _convert_events(text: str, is_tree: bool, document: int) -> Iterator[Token]:
+def _convert_events(text: str, is_tree: bool, document: int | None) -> Iterator[Token]:
     suspect_lines = set(_lines_with_comment_as_value(text))
     number = 0
     for number, event in _numbered_events(text):
         line = event.start_mark.line + 1
         if number > 1 and not document:
-            advice = _CHOOSE_DOCUMENT if is_tree else "put it into a file of its own"
+            advice = _CHOOSE_DOCUMENT if is_tree and document == 0 else "put it into a file of its own"
             raise FileError(line, f"a second document begins here; {advice}")
         if number != (document or 1):
             continue
@@ -75,7 +76,7 @@ def _convert_events(text: str, is_tree: bool, document: int) -> Iterator[Token]:
         if token.kind is TokenKind.LIST and not is_tree:
             raise FileError(line, LIST_PROBLEM)
         yield token
-    if number < document:
+    if number < (document or 0):
         raise FileError(None, f"there is no document {document}; the file has {number} with content")
 
 

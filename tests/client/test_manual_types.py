@@ -45,6 +45,9 @@ async def main(client: AsyncClient, blocking: Client) -> None:
     size: int = (await client.config("app/", len, allow_stale=True)).value
     text: str = blocking.config("app/", len).value  # wrong
     blocking.config("app/", len).on_change(lambda new: new.upper())  # wrong
+    saved: int = await (await client.config("app", len, default={})).save({}, revision=1)
+    saved = blocking.config("app", len).save("a: 1") + blocking.config("app", len).read()[1]
+    saved = (await client.config("app", len)).save({})  # wrong
     texts_by_name = {"k": "v"}
     count: int = (await client.put_many(texts_by_name)).count + blocking.put_many([(b"k", "v")]).count
     blocking.put_many({"k": 1})  # wrong

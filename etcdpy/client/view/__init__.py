@@ -4,7 +4,8 @@ follower    the background coroutine that keeps a view current and reconnects; r
 session     one connection: the initial read, the watch, and the checks for a lagging or restored cluster
 snapshot    the immutable contents at one revision
 changes     iterators and callbacks over the changes, each with a bounded backlog
-config      all keys of a view as one validated object
+config      a document, or all keys of a view, as one validated object
+document    reads and writes the JSON or YAML of `config`
 arguments   validation of the arguments of views and service discovery
 """
 
