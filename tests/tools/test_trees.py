@@ -2,12 +2,14 @@
 
 import json
 import tomllib
+from types import SimpleNamespace
 
 import pytest
 import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from etcdpy.client.view.config import _nest
 from etcdpy.foundation import yaml_aliases
 from etcdpy.foundation.text_input import FileError
 from etcdpy.foundation.yaml_events import LEVELS_MAX
@@ -16,6 +18,14 @@ from etcdpy.tools.files.key_file import parse_key_file
 from tests.support.alias_bombs import BOMBS
 
 pytestmark = pytest.mark.land
+
+NAMES = st.sampled_from(["a", "b", "c", "0", "1", "2", "01", "x/y", ""])
+NODES = st.recursive(
+    st.sampled_from(["text", "0", "a/b", "", None]),
+    lambda children: st.lists(children, max_size=3) | st.dictionaries(NAMES, children, max_size=3),
+    max_leaves=5,
+)
+TREES = st.dictionaries(NAMES, NODES, max_size=3) | st.lists(NODES, max_size=3)
 
 
 def read(text, syntax="yaml"):
@@ -303,3 +313,29 @@ def assert_refused(text, syntax, error):
     with pytest.raises(FileError, match=f"^{error}") as raised:
         read(text, syntax)
     assert "secret" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("rules: {0.0.0.0/0: deny}", 'do not read back: "rules/0.0.0.0/0"'),
+        ("a: {'': ''}", 'do not read back: "a/"'),
+        ("shards: {1: west, 0: east}", 'as lists: "shards/"'),
+        ("debug: false", 'converts it: "debug"'),
+    ],
+)
+def test_a_warning_names_what_would_not_read_back(text, warning):
+    (found,) = read(text).warnings
+    assert found.endswith(warning)
+
+
+def test_shapes_that_read_back_get_no_warning():
+    assert not read("a: {0: b, 2: c}\nd: {0: e, f: g}\nh: {00: i}\nj: [[1], {k: 'false'}]\nl: true").warnings
+
+
+@given(TREES, st.sampled_from(["yaml", "json"]))
+@settings(max_examples=150, deadline=None)
+def test_a_tree_reads_back_unless_a_warning_says_otherwise(tree, syntax):
+    file = read(json.dumps(tree), syntax)
+    entries = {name: SimpleNamespace(value=value.decode()) for name, value in file.values.items()}
+    assert file.warnings or _nest(entries, 0) == tree

@@ -306,6 +306,8 @@ APPLY: Final = (
     Flag("discard-consul-metadata", False, "Import keys without their flags, namespaces and partitions"),
     ANY_PREFIX,
     Flag("atomic", False, "Make all changes in one transaction, or none"),
+    Flag("exact", False, "Write nothing unless the prefix would read back with the shape of the tree"),
+    Flag("allow-half-applied", False, "Change a tree in several transactions, so that readers see a mix"),
     Flag("max-deletes", 0, "Write nothing if more keys would be deleted (default: no limit)"),
     Flag("unchanged-since", 0, "Write nothing if that would overwrite a change after this revision"),
     Flag("check", False, "Write nothing, and exit with 6 if the keys differ from the file"),

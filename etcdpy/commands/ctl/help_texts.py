@@ -222,8 +222,9 @@ removed list item or a key that is null would stay without --prune. --prune keep
 refuses Kubernetes' keys and a prefix that looks mistyped.
 
 A key that another client changes meanwhile is skipped, and the exit code is then 1. A large change needs
-several transactions; if it is interrupted, run the command again. The exit code is 3 for an invalid file,
-5 after a signal, 128 for an invalid flag or if it cannot ask for confirmation, and 1 for other errors."""
+several transactions; if it is interrupted, run the command again. A tree then needs --allow-half-applied,
+unless it only creates keys. The exit code is 3 for an invalid file, 5 after a signal, 128 for an invalid
+flag or if it cannot ask for confirmation, and 1 for other errors."""
 
 APPLY_EXAMPLES: Final = f"""  # Make the file's prefix match the file
   {NAME} apply app.yaml --prune --diff

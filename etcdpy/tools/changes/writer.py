@@ -31,6 +31,7 @@ class PlanWriter:
     Args:
         is_atomic: send nothing unless one transaction can bring all keys into their target state.
         is_guarded: send nothing if a key is modified before the first transaction is applied.
+        may_split: if false, send nothing unless one transaction holds all pending changes.
         check: is called before each transaction, and raises CommandError to end the run.
 
     Attributes:
@@ -47,6 +48,7 @@ class PlanWriter:
         *,
         is_atomic: bool = False,
         is_guarded: bool = False,
+        may_split: bool = True,
         check: Callable[[], None] = lambda: None,
     ) -> None:
         self.revisions: set[int] = set()
@@ -57,6 +59,7 @@ class PlanWriter:
         self._limits = limits
         self._is_atomic = is_atomic
         self._is_guarded = is_guarded
+        self._may_split = may_split and not is_atomic
         self._check = check
         self._first_id = 0
         self._failures = 0
@@ -102,9 +105,9 @@ class PlanWriter:
     def _next_changes(self) -> list[Change]:
         pending, measured = tee(self._plan.pending(self._first_id))
         changes = list(islice(pending, next(self._limits.divide(change.size for change in measured), 0)))
-        if self._is_atomic and (
-            self._plan.count(KeyState.MODIFIED) or len(changes) < self._plan.count(KeyState.PENDING)
-        ):
+        if self._is_atomic and self._plan.count(KeyState.MODIFIED):
+            return []
+        if not self._may_split and len(changes) < self._plan.count(KeyState.PENDING):
             return []
         if self._is_guarded and not self.revisions and self._plan.count(KeyState.MODIFIED):
             return []

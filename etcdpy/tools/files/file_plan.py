@@ -20,18 +20,22 @@ class FileTarget:
         file: the parsed file. Each key is `prefix` followed by one of its names.
         prunes: whether keys that the file lacks are deleted.
         only_creates: whether keys that exist keep their values.
+        is_tree: whether the format is `tree`, whose keys programs read as one object.
+        is_exact: whether the prefix must have no other keys than the file's.
     """
 
     prefix: bytes
     file: KeyFile
     prunes: bool
     only_creates: bool
+    is_tree: bool
+    is_exact: bool
 
     def must_be_absent(self, key: bytes) -> bool:
         """Return whether a key under the prefix, for which the file has no value, is a difference."""
         name = key.removeprefix(self.prefix)
         if not self.prunes:
-            return not self.only_creates and self.is_removed(key)
+            return not self.only_creates and (self.is_exact or self.is_removed(key))
         is_hidden = self.file.skips_hidden_names and b"/." in b"/" + name
         return not is_hidden and name not in self.file.skipped
 

@@ -1,12 +1,13 @@
 """`apply` exits with 0 only if the cluster is as the file says, and refuses before its first write."""
 
+import json
 import tracemalloc
 
 import pytest
 
 from etcdpy.commands.ctl.changes import steps
 from tests.commands.ctl import file_scene
-from tests.commands.ctl.file_scene import FileScene
+from tests.commands.ctl.file_scene import TWENTY, FileScene
 
 pytestmark = pytest.mark.land
 
@@ -146,3 +147,27 @@ def test_a_leased_key_that_the_file_names_is_a_conflict(scene, value):
         assert_refused(scene, *flags, *more, error="a lease holds")
         assert scene.report(*flags, *more, "--check", code=6)["keys"] == {"leased": ["mode"]}
     scene.apply(*flags, "--create-only", "--yes")
+
+
+def test_a_tree_is_not_changed_in_several_transactions(scene):
+    flags = "--format=tree", "--syntax=json", f"--dest-prefix={scene.prefix}"
+    scene.file.write_text(json.dumps(TWENTY))
+    scene.apply(*flags, "--yes")
+    scene.file.write_text(json.dumps({"k00": "new"}))
+    assert_refused(scene, *flags, "--prune", error="or pass --allow-half-applied")
+    changed = dict.fromkeys(TWENTY, "newer")
+    scene.file.write_text(json.dumps(changed))
+    assert_refused(scene, *flags, error="in one key")
+    scene.apply(*flags, "--yes", "--allow-half-applied")
+    assert scene.keys == changed
+
+
+def test_an_exact_tree_reads_back_as_its_file(scene):
+    flags = "--format=tree", "--syntax=yaml", f"--dest-prefix={scene.prefix}", "--exact"
+    scene.file.write_text("db: {port: 1, origins: []}")
+    assert_refused(scene, *flags, error='"db/origins"', code=3)
+    scene.put({"db/port": "0", "old": "setting"})
+    scene.file.write_text("db: {port: 1}")
+    assert_refused(scene, *flags, error="old would stay")
+    scene.apply(*flags, "--prune", "--yes")
+    assert scene.keys == {"db/port": "1"}

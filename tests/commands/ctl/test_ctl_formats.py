@@ -343,6 +343,7 @@ def target_of(path, flags):
     ("flags", "error"),
     [
         ("", "pass --format=dir"),
+        ("--exact", "--exact needs --format=tree"),
         ("--document=1", "needs --format=tree"),
         ("--format=tree --document=0", "counts from 1"),
         ("--format=tree --dest-prefix=/app/", "has no suffix .*--syntax=yaml"),
@@ -376,7 +377,8 @@ def test_a_key_that_the_export_has_is_not_pruned(tmp_path):
         ("prefix: /app/\nkeys: {a: b, /c: d}", "", "/c becomes /app//c"),
         ("prefix: /\nkeys: {a: b, /c: d}", "", "/c becomes //c"),
         ("prefix: app/\nkeys: {a: b, app/c: d}", "--dest-prefix=new/", "app/c becomes new/app/c"),
-        ("db/: {a: b}", "--format=tree --dest-prefix=/app/", '"db//a"'),
+        ("db/: {a: b}", "--format=tree --dest-prefix=/app/", 'read back: "db/"'),
+        ("a: []", "--format=tree --dest-prefix=/app/", "in one key, with `put KEY < FILE`"),
         ("app: {a: b}", "--format=tree --dest-prefix=/app/", "app/a becomes /app/app/a"),
     ],
     ids=lambda text: ascii(text[-24:]),

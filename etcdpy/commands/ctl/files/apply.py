@@ -11,11 +11,12 @@ from etcdpy.commands.ctl.changes.steps import UNCHANGED
 from etcdpy.commands.ctl.files.guards import check_guard_flags, find_objections
 from etcdpy.commands.ctl.files.prefixes import check_prune
 from etcdpy.commands.ctl.files.report import ApplyReport
-from etcdpy.commands.ctl.files.request import read_target
+from etcdpy.commands.ctl.files.request import ONE_KEY_ADVICE, read_target
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
-from etcdpy.tools.changes.plan import KeyState
+from etcdpy.tools.changes.plan import KeyState, WriteKind
 from etcdpy.tools.changes.plan_watch import PlanWatch, record_later_writes
+from etcdpy.tools.changes.problems import Problem
 from etcdpy.tools.changes.writer import PlanWriter
 from etcdpy.tools.files.file_plan import FilePlan, FileTarget
 from etcdpy.tools.history.keys import History, Selection
@@ -49,7 +50,7 @@ def _select(target: FileTarget) -> Selection:
     """Return the keys to read and watch. Without `--prune`, the folder with the file's keys suffices."""
     file = target.file
     names = [*file.values, *file.lists, *file.empty_names]
-    if target.prunes or not names:
+    if target.prunes or target.is_exact or not names:
         return Selection(target.prefix, is_prefix=True)
     first = min(names)
     last = max(names)
@@ -109,7 +110,9 @@ def _run(history: History, report: ApplyReport, known: int, options: Options) ->
         watch.catch_up()
         with watch.lock:
             steps.refuse(report, list(find_objections(plan, options)))
-        check = partial(_refuse_unfit_plan, history, plan, is_atomic)
+            replaces = plan.count(KeyState.PENDING) > plan.count(KeyState.PENDING, WriteKind.CREATE)
+        may_split = not (plan.target.is_tree and replaces) or options.is_set("allow-half-applied")
+        check = partial(_refuse_unfit_plan, report, is_atomic, may_split)
         limits, transactions = steps.preview(history, watch, report, options, check)
         if options.is_set("dry-run"):
             if not report.is_json:
@@ -122,17 +125,31 @@ def _run(history: History, report: ApplyReport, known: int, options: Options) ->
         if transactions and not options.is_set("yes"):
             steps.ask(options)
         is_guarded = "unchanged-since" in options.given
-        writer = PlanWriter(history.client, plan, watch, limits, is_atomic=is_atomic, is_guarded=is_guarded)
+        writer = PlanWriter(
+            history.client,
+            plan,
+            watch,
+            limits,
+            is_atomic=is_atomic,
+            is_guarded=is_guarded,
+            may_split=may_split,
+        )
         steps.write_plan(writer, watch, report, transactions)
 
 
 def _refuse_unfit_plan(
-    history: History, plan: FilePlan, is_atomic: bool, limits: Limits, transactions: int
+    report: ApplyReport, is_atomic: bool, may_split: bool, limits: Limits, transactions: int
 ) -> None:
     """Raise CommandError if the server's limits would stop the plan halfway."""
-    steps.check_sizes(history, plan, limits)
+    steps.check_sizes(report.history, report.plan, limits)
     if is_atomic and transactions > 1:
         raise CommandError(
             f"--atomic allows one transaction, and these changes need {transactions:,}; raise --max-txn-ops "
             f"or --max-request-bytes of the members, or split the file. {UNCHANGED}"
         )
+    if not may_split and transactions > 1:
+        text = (
+            f"this needs {transactions:,} transactions, so programs would see old and new settings mixed; "
+            f"{ONE_KEY_ADVICE}, or pass --allow-half-applied"
+        )
+        steps.refuse(report, [Problem("half-applied", text)])

@@ -36,7 +36,7 @@ class ApplyReport(PlanReport):
                 flag = "atomic" if self.history.client.options.is_set("atomic") else "unchanged-since"
                 cause += f", so --{flag} has stopped the other changes"
         elif self.plan.count(KeyState.PENDING):
-            cause = "a member has refused the size of the transaction, and --atomic forbids splitting it"
+            cause = "a member has refused the transaction's size, and --atomic or a tree forbids splitting it"
         else:
             return None
         return CommandError(f"{cause}. {self.incomplete}; --check --diff shows what differs")

@@ -21,6 +21,7 @@ lazy from etcdpy.operations.invocation.options import Options
 
 # The formats whose names are whole keys.
 _EXPORTS: Final = ("etcdctl", "consul")
+ONE_KEY_ADVICE: Final = "store it as JSON or YAML in one key, with `put KEY < FILE`"
 
 
 def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
@@ -59,8 +60,14 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
     check_new_prefix(file.prefix, prefix, file.values, options)
     for problem in file.warnings:
         warn(problem)
+    is_tree = format_name == "tree"
+    if is_tree and file.warnings:
+        if options.is_set("exact"):
+            problem = f"{name} would not read back from a tree, so --exact refuses it"
+            raise CommandError(f"{problem}; {ONE_KEY_ADVICE}", EXIT_INVALID_INPUT)
+        warn(f"a program can get other settings than the file has; {ONE_KEY_ADVICE}")
     check_names(file, prefix, options)
-    return FileTarget(prefix, file, prunes, only_creates)
+    return FileTarget(prefix, file, prunes, only_creates, is_tree, options.is_set("exact"))
 
 
 def _check_keeps_originals(keys: Collection[bytes], prefix: bytes) -> None:
@@ -81,6 +88,8 @@ def _choose_format(path: str, options: Options) -> str:
         problem = f"--format must be one of {', '.join(FORMATS)}; tree is nested YAML, JSON or TOML"
     elif "document" in options.given and (name not in NESTED_PARSERS or options.number("document") < 1):
         problem = "--document needs --format=tree or traefik, and counts from 1"
+    elif options.is_set("exact") and name != "tree":
+        problem = "--exact needs --format=tree"
     elif name == "dump" or "dest-prefix" in options.given:
         return name
     elif name not in _EXPORTS:

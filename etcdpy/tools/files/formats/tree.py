@@ -1,6 +1,7 @@
 """Reads nested YAML, JSON or TOML. The names of the levels are joined with `/`, and items are numbered."""
 
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
@@ -56,8 +57,6 @@ def parse_tree(text: str, show_line: Callable[[int], None], syntax: str, documen
         raise FileError(1, "the file has only the fields of a dump, prefix and keys; pass --format=dump")
     if not file.values:
         file.warnings.append("the file gives no keys")
-    if doubled := next((name for name in file.values if b"//" in name.replace(b"://", b"")), None):
-        file.warnings.append(f"names are joined with /, and {quote_name(doubled)} has two in a row")
     return file
 
 
@@ -94,6 +93,9 @@ def read_nested(
 
 def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
     keyless: dict[bytes, Node] = {}
+    misplaced: list[bytes] = []
+    falses: list[bytes] = []
+    maps: defaultdict[bytes, set[bytes]] = defaultdict(set)
     for node in nodes:
         line, folder, name, start, is_item = node
         if folder:
@@ -104,6 +106,13 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
             keyless[name] = node
         else:
             file.add(line, name, token_bytes(start))
+        if not is_item:
+            own_name = name.removeprefix(folder)
+            maps[folder].add(own_name if own_name.isdigit() else b"")  # only numbers are worth their memory
+            if not own_name or b"/" in own_name:
+                misplaced.append(name)
+        if start.is_unquoted and start.text in ("false", "False", "FALSE"):
+            falses.append(name)
         if is_item and name == folder + b"10":
             _check_not_traefik(node)
     for node in keyless.values():
@@ -111,6 +120,10 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
             _check_not_traefik(node)
     file.empty_names.update(keyless)
     file.warn_about("empty maps, empty lists and null give no key", keyless)
+    file.warn_about("names that are empty or contain / do not read back", misplaced)
+    numbered = [name for name, found in maps.items() if found == {b"%d" % n for n in range(len(found))}]
+    file.warn_about("maps with the names 0, 1 and so on read back as lists", numbered)
+    file.warn_about("false becomes text, which is true unless the program converts it", falses)
 
 
 def _check_not_traefik(node: Node) -> None:
