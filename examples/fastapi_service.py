@@ -9,13 +9,13 @@ from contextlib import asynccontextmanager
 from fastapi import FastAPI, Request
 from pydantic import BaseModel, PositiveFloat
 
-from etcdpy.client import AsyncClient, AsyncElection, op
+from etcdpy.client import AsyncClient, AsyncElection, Problem, op
 
 
 class Shop(BaseModel):
-    greeting: str  # etcdpyctl put shop/settings/greeting Hello
+    greeting: str  # etcdpyctl put shop/settings.yaml 'greeting: Hello'
     report_seconds: PositiveFloat = 60
-    flags: dict[str, bool] = {}  # etcdpyctl put shop/settings/flags/shout true
+    flags: dict[str, bool] = {}
 
 
 @asynccontextmanager
@@ -28,11 +28,11 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, object]]:
     address = os.environ.get("SHOP_ADDRESS", "127.0.0.1:8000")
     async with (
         AsyncClient.from_env().namespace("shop/") as client,
-        client.config("settings/", Shop.model_validate) as settings,
+        client.config("settings.yaml", Shop.model_validate) as settings,
         client.register("web", address),
         client.while_leader("reporter", write_reports, value=address),
     ):
-        yield {"settings": settings}
+        yield {"etcd": client, "settings": settings}
 
 
 app = FastAPI(lifespan=lifespan)
@@ -42,3 +42,9 @@ app = FastAPI(lifespan=lifespan)
 async def greet(request: Request) -> str:
     shop: Shop = request.state.settings.value
     return shop.greeting.upper() if shop.flags.get("shout") else shop.greeting
+
+
+@app.get("/status")  # for alerts; as a readiness probe, one bad edit would take all replicas away
+async def status(request: Request) -> list[Problem]:
+    client: AsyncClient = request.state.etcd
+    return client.problems()

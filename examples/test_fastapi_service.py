@@ -28,23 +28,27 @@ def shop(etcd: Etcd, etcd_client: Client, monkeypatch: pytest.MonkeyPatch) -> Cl
 
 @pytest.fixture
 def web(shop: Client) -> Iterator[TestClient]:
-    shop.put_many({"settings/greeting": "Hello", "settings/report_seconds": "0.05"})
+    shop.put("settings.yaml", "greeting: Hello\nreport_seconds: 0.05\n")
     with TestClient(app) as web:
         yield web
 
 
 def test_it_does_not_start_without_valid_settings(shop: Client) -> None:
+    with pytest.raises(InvalidValue, match="does not exist"), TestClient(app):
+        pass
+    shop.put("settings.yaml", "report_seconds: 5")
     with pytest.raises(InvalidValue, match="greeting"), TestClient(app):
         pass
 
 
 def test_bad_edit_keeps_the_last_good_settings(shop: Client, web: TestClient) -> None:
-    shop.put("settings/flags/shout", "true")
-    shop.put("settings/flags/shout", "maybe")
-    eventually(lambda: web.app_state["settings"].error)
+    shop.put("settings.yaml", "greeting: Hello\nflags: {shout: true}\n")
+    shop.put("settings.yaml", "greeting: Hello\nflags: {shout: maybe}\n")
+    eventually(lambda: "ValidationError" in web.get("/status").text)
     assert web.get("/").json() == "HELLO"
-    shop.put("settings/flags/shout", "false")
+    shop.put("settings.yaml", "greeting: Hello\nflags: {shout: false}\n")
     eventually(lambda: web.get("/").json() == "Hello")
+    eventually(lambda: web.get("/status").json() == [])
 
 
 def test_it_survives_a_restart_of_the_server(etcd: Etcd, shop: Client, web: TestClient) -> None:
@@ -52,7 +56,7 @@ def test_it_survives_a_restart_of_the_server(etcd: Etcd, shop: Client, web: Test
     assert web.get("/").json() == "Hello"
     etcd.start()
     with shop.discover("web") as instances, shop.watch("report") as reports:
-        shop.put("settings/greeting", "Hello again")
+        shop.put("settings.yaml", "greeting: Hello again\nreport_seconds: 0.05\n")
         eventually(lambda: web.get("/").json() == "Hello again")
         eventually(lambda: instances.addresses == ["127.0.0.1:8000"])
         assert reports.next_batch(60).events

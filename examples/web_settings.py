@@ -1,7 +1,7 @@
 """A web application whose settings change while it runs.
 
     python examples/web_settings.py 8000
-    etcdpyctl put shop/settings/greeting '"Good morning"'
+    etcdpyctl put shop/web.yaml 'greeting: Good morning'
     curl localhost:8000
 
 It is a WSGI application, so it also runs as `gunicorn --chdir examples 'web_settings:create_app()'`.
@@ -9,29 +9,37 @@ It is a WSGI application, so it also runs as `gunicorn --chdir examples 'web_set
 
 import json
 import sys
+from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING
 from wsgiref.simple_server import make_server
 
-from etcdpy.client import Client, prefix
+from etcdpy.client import Client
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
     from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 
+@dataclass(frozen=True)
+class Greeting:
+    """The settings. A document with another name is refused."""
+
+    greeting: str = "Hello"
+    audience: str = "world"
+
+
 def create_app() -> WSGIApplication:
     """Load the settings, and return an application that always uses the newest ones."""
-    client = Client.from_env().namespace("shop/settings/")
-    # After a typo, the last good value stays. If there has been none, reading that setting raises.
-    settings = client.view(prefix(""), decode=json.loads, keep_last_good=True)
+    client = Client.from_env().namespace("shop/")
+    # After a typo, the last good settings stay. Without the key, the program starts with the defaults.
+    settings = client.config("web.yaml", lambda data: Greeting(**data), default={})
 
     def application(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         # This reads local memory, also while the cluster is away. One request sees one revision.
-        now = settings.snapshot()
+        now = settings.value
         answer = {
-            "text": f"{now.get('greeting', 'Hello')}, {now.get('audience', 'world')}",
-            "invalid_settings": [key.decode() for key in now.errors],
-            "is_up_to_date": settings.is_connected,
+            "text": f"{now.greeting}, {now.audience}",
+            "problems": [asdict(problem) for problem in client.problems()],
         }
         start_response("200 OK", [("Content-Type", "application/json")])
         return [json.dumps(answer).encode()]

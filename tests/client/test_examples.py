@@ -70,18 +70,19 @@ def shop(shared_server):
 
 
 def test_web_application_reloads_its_settings(start, shop):
-    shop.put("settings/audience", '"all"')
+    shop.put("web.yaml", "audience: all")
     url = start("web_settings.py", "0").line_with("serving on").split()[-1]
 
     def answer():
         with build_opener(ProxyHandler({})).open(url, timeout=60) as response:
             return json.load(response)
 
-    assert answer() == {"text": "Hello, all", "invalid_settings": [], "is_up_to_date": True}
-    shop.put("settings/audience", "no JSON")
-    shop.put("settings/greeting", '"Good morning"')
+    assert answer() == {"text": "Hello, all", "problems": []}
+    shop.put("web.yaml", "audience: all\ngreeting: Good morning")
     eventually(lambda: answer()["text"] == "Good morning, all")
-    assert answer()["invalid_settings"] == ["audience"]
+    shop.put("web.yaml", "audeince: you")
+    eventually(lambda: answer()["problems"])
+    assert answer()["text"] == "Good morning, all"
 
 
 def test_job_runs_on_one_replica_and_moves_when_that_stops(start, shop):
