@@ -7,7 +7,7 @@ names. So the data is built from tokens. No error quotes a value, which may be a
 import json
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import takewhile
@@ -49,7 +49,7 @@ def write_document(document: object, *, prefers_yaml: bool = False) -> bytes:
         return document.encode() if isinstance(document, str) else document
     # JSON has only text as names, and no infinity. PyYAML does not quote text such as `1e3`.
     as_json = partial(json.dumps, indent=2, ensure_ascii=False, allow_nan=False)
-    as_yaml = partial(yaml.safe_dump, allow_unicode=True, sort_keys=False)
+    as_yaml: Callable[..., Any] = partial(yaml.safe_dump, allow_unicode=True, sort_keys=False)
     for dump in (as_yaml, as_json) if prefers_yaml else (as_json, as_yaml):
         with suppress(TypeError, ValueError, RecursionError, yaml.YAMLError):
             stored: bytes = dump(document).removesuffix("\n").encode() + b"\n"
