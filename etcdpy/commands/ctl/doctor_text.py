@@ -1,5 +1,6 @@
 """Formats the `doctor` report to fit one screen: the verdict, the members, and findings grouped by remedy."""
 
+import re
 import textwrap
 from collections import defaultdict
 from collections.abc import Iterator
@@ -72,4 +73,6 @@ def _paragraph(text: str, indent: str = "", first_indent: str = "") -> str:
     wrapper = textwrap.TextWrapper(
         LINE_LETTERS, first_indent, indent, break_long_words=False, break_on_hyphens=False
     )
-    return wrapper.fill(safe_text(text)) + "\n"
+    # A command that is split over two lines cannot be pasted. `safe_text` leaves no NUL.
+    unbroken = re.sub(r"`etcdpyutl [^`]+`", lambda command: command[0].replace(" ", "\0"), safe_text(text))
+    return wrapper.fill(unbroken).replace("\0", " ") + "\n"

@@ -91,6 +91,12 @@ class _Examination:
         if not _is_consistent(self._own):
             time.sleep(SETTLE_S)
             threads.map_at_once(Visit.examine_again, self._own)
+        reports = [metrics for visit in self._own if (metrics := visit.contact.metrics) and metrics.listed]
+        if reports and not listed:
+            newest = max(reports, key=lambda metrics: metrics.log_end)
+            listed = newest.listed
+            self._cluster_id = newest.cluster_id
+            problem = ""
         if listed:  # a discovered member may have a newer list, for example without a removed member
             listed = _best_list(self._own) or listed
             self._examine(listed)

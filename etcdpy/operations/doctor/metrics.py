@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.config.shared_flags import SHARED_FLAGS
 from etcdpy.operations.doctor.observations import Backup, Certificate, Durations, Integrity, Metrics, Volume
+from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     Series = list[tuple[dict[str, str], float]]
@@ -64,7 +65,12 @@ def parse_metrics(text: str) -> Metrics:
         has_leader=value("etcd_server_has_leader") > 0,
         is_learner=value("etcd_server_is_learner") > 0,
         replica_lag_s=value(_REPLICA_LAG) if series[_REPLICA_LAG] else None,
-        started_at=value("process_start_time_seconds") or None,
+        log_end=(int(value("etcdpy_log_last_term")), int(value("etcdpy_log_last_index"))),
+        listed=tuple(_listed_member(labels) for labels, _ in series["etcdpy_member_info"]),
+        cluster_id=int(labels_of("etcdpy_member_info").get("cluster_id", "0"), 16),
+        is_restored=value("etcdpy_restored") > 0,
+        switchover_names=tuple(labels.get("member", "") for labels, _ in series["etcdpy_switchover_target"]),
+        started_at=value("etcdpy_start_timestamp_seconds") or value("process_start_time_seconds") or None,
         leader_changes=int(value("etcd_server_leader_changes_seen_total")),
         quota_bytes=int(value("etcd_server_quota_backend_bytes")),
         keys=int(value("etcd_debugging_mvcc_keys_total")),
@@ -122,6 +128,16 @@ def _durations(series: defaultdict[str, Series], name: str, to: str | None = Non
     return Durations(
         tuple(sorted((float(labels.get("le", "")), int(count)) for labels, count in buckets)),
         sum(seconds for labels, seconds in series[f"{name}_sum"] if labels.get("To") == to),
+    )
+
+
+def _listed_member(labels: dict[str, str]) -> pb.Member:
+    return pb.Member(
+        ID=int(labels.get("id", ""), 16),
+        name=labels.get("name"),
+        isLearner=labels.get("is_learner") == "true",
+        peerURLs=labels.get("peer_urls", "").split(),
+        clientURLs=labels.get("client_urls", "").split(),
     )
 
 

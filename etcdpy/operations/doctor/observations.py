@@ -125,6 +125,7 @@ class Metrics:
     Attributes:
         release: the version of etcdpy; empty for etcd.
         replica_lag_s: None unless the member is a read replica that has caught up since its start.
+        listed: the member list of a read replica without a leader. Nobody can log in to request it then.
         connected_peers: the members whose peer port this member can reach. A connection dialled by either
             side carries raft messages in both directions.
         foreign_peers: the members that this member rejects because they have a different history id.
@@ -149,6 +150,11 @@ class Metrics:
     has_leader: bool = True
     is_learner: bool = False
     replica_lag_s: float | None = None
+    log_end: tuple[int, int] = (0, 0)  # the term and the index
+    listed: tuple[pb.Member, ...] = ()
+    cluster_id: int = 0
+    is_restored: bool = False
+    switchover_names: tuple[str, ...] = ()
     started_at: float | None = None
     leader_changes: int = 0
     quota_bytes: int = 0

@@ -38,6 +38,7 @@ from etcdpy.server.member.counters import MemberMetrics
 from etcdpy.server.member.inbox import Inbox
 from etcdpy.server.member.linearizable_reads import ReadQueue
 from etcdpy.server.member.quorum_contact import QuorumContact
+from etcdpy.server.member.switchover import SwitchoverTracker
 from etcdpy.state.auth import NO_USER, AuthInfo
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.backend import BackendCorrupt, BackendError, DamagedRecord
@@ -159,6 +160,7 @@ class Member:
         self.is_learner = False
         self.is_read_replica = False
         self.is_removed = False
+        self.switchover = SwitchoverTracker()
         self.refresh_configuration()
 
     # Properties for response headers, status and metrics.
@@ -393,6 +395,7 @@ class Member:
         """Update this member's cached voter and learner status after Raft's configuration has changed."""
         self._is_alone = self.node.is_alone
         self.is_learner = self.member_id in self.node.conf_state.learners
+        self.switchover.observe(set(self.node.conf_state.voters), set(self.node.conf_state.learners))
         self.is_read_replica = self.is_learner and self.config.learner_serves_clients
         self.is_removed = self.state.membership.is_removed(self.member_id)
         # A damaged index entry could give a Txn's compare the wrong result. Finding it while the Txn is

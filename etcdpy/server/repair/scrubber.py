@@ -39,6 +39,7 @@ class Scrubber:
     def __init__(self, member: Member, platform: Platform) -> None:
         self._member = member
         self._platform = platform
+        self.created_at = platform.unix_ns() / 1e9
         self.ended_at = 0
         self.found = 0
         self._pass: _Pass | None = None

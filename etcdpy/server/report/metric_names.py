@@ -102,6 +102,12 @@ GAUGES = {
     "etcdpy_container_network": "1 in a container of Docker or Podman that has its own network.",
     "etcdpy_deployment_info": "1 in Compose or a StatefulSet, whose members or name the label has.",
     "etcdpy_replica_lag_seconds": "This replica has all writes older than this; +Inf until it catches up.",
+    "etcdpy_log_last_index": "The index of the last entry in the log.",
+    "etcdpy_log_last_term": "The term of the last entry in the log.",
+    "etcdpy_member_info": "1 for each member of the cluster. Only a read replica without a leader has it.",
+    "etcdpy_switchover_target": "1 for each member that an unfinished switchover should leave as a voter.",
+    "etcdpy_restored": "1 if the cluster began with a restore or a recovery.",
+    "etcdpy_start_timestamp_seconds": "When the member started, or joined again without exiting.",
     "etcdpy_join_login_refused": "1 if the cluster would refuse this member's password for --join.",
     "etcdpy_db_file_size_bytes": (
         "Size of the database file, including the tables that do not count towards the quota."

@@ -12,6 +12,7 @@ from etcdpy.config.feature_gates import GATES, STAGES, enabled_stages
 from etcdpy.config.logs.line_queue import dropped_lines
 from etcdpy.config.shared_flags import reported_values
 from etcdpy.foundation.deployment import own_deployment_label
+from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.metrics import Family, Histogram, doubling, labels
 from etcdpy.proto.version import ETCD_VERSION, __version__
 from etcdpy.server.apply.alarms import name_of
@@ -36,6 +37,7 @@ def member_families(
     yield from _raft(member)
     if member.is_read_replica:
         yield single("etcdpy_replica_lag_seconds", background.replica_lag.seconds)
+    yield from _sites(member)
     yield from _applying(member)
     yield from _scheduler(member)
     yield from _requests(member)
@@ -102,6 +104,8 @@ def _flags(config: Config, force_flag: ForceFlag) -> Family:
         "etcdpy_flags_info",
         **{name.replace("-", "_"): value for name, value in reported_values(config).items()},
         force_new_cluster=_go_bool(force_flag.is_left_set),
+        data_dir=printable(str(config.data_dir.absolute())),
+        wal_dir=printable(str(config.wal_dir.absolute())) if config.wal_dir else "",
         listen_client_urls=",".join(config.listen_client_urls),
         initial_advertise_peer_urls=",".join(config.initial_advertise_peer_urls),
         listen_peer_urls=",".join(config.listen_peer_urls),
@@ -139,6 +143,23 @@ def _raft(member: Member) -> Iterator[Family]:
     yield _by_label("etcd_server_learner_promote_failures", "Reason", counters.failed_promotions)
     yield single("etcd_server_slow_read_indexes_total", member.reads.slow)
     yield single("etcd_server_read_indexes_failed_total", member.reads.failed)
+
+
+def _sites(member: Member) -> Iterator[Family]:
+    """Yield what doctor needs for a switchover, and for a failover, during which nobody can log in."""
+    yield single("etcdpy_restored", int(bool(member.history_id.lineage.origin)))
+    yield single("etcdpy_log_last_index", member.node.last_index)
+    yield single("etcdpy_log_last_term", member.node.term_at(member.node.last_index) or 0)
+    records = member.state.membership.members
+    if member.config.learner_serves_clients:
+        names = {record.name: 1 for record in records if record.id in member.switchover.wanted}
+        yield _by_label("etcdpy_switchover_target", "member", names)
+    listed = family("etcdpy_member_info")
+    for record in records if member.is_read_replica and not member.leader_id else ():
+        ids = {"cluster_id": f"{member.cluster_id:x}", "id": f"{record.id:x}", "name": record.name}
+        urls = {"peer_urls": " ".join(record.peer_urls), "client_urls": " ".join(record.client_urls)}
+        listed.add(1, labels(**ids, **urls, is_learner=_go_bool(record.is_learner)))
+    yield listed
 
 
 def _applying(member: Member) -> Iterator[Family]:
@@ -291,6 +312,7 @@ def _damage(member: Member, background: BackgroundTasks) -> Iterator[Family]:
     yield single("etcdpy_db_recent_repairs", repair.repairs)
     if obstacle := repair.obstacle:
         yield _labelled("etcdpy_db_repair_obstacle_info", code=obstacle.code, reason=obstacle.text)
+    yield single("etcdpy_start_timestamp_seconds", scrubber.created_at)
     yield single("etcdpy_scrub_findings", scrubber.found)
     yield single("etcdpy_scrub_last_pass_timestamp_seconds", scrubber.ended_at)
     yield single("etcdpy_scrub_period_seconds", member.config.scrub_period_s)

@@ -127,8 +127,11 @@ def test_lag_grows_without_a_quorum_and_doctor_shows_it_without_a_login(tmp_path
         command = [sys.executable, "-m", "etcdpy.commands.ctl.main", *options, "doctor", "-wjson"]
         result = subprocess.run(command, env=clean_environment(), capture_output=True, check=False)
         assert result.stdout, result.stderr
-        (row,) = json.loads(result.stdout)["members"]
+        report = json.loads(result.stdout)
+        (row,) = (row for row in report["members"] if row["name"] == replica.name)
         assert row["role"] == "learner"
+        (failover,) = (finding for finding in report["findings"] if finding["code"] == "failover")
+        assert f"recover {tmp_path / replica.name} " in failover["remedy"]
         assert 3 < row["lag_seconds"] <= math.ceil(lag_at(probes))
 
         cluster.kill(replica)

@@ -4,11 +4,12 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
-from etcdpy.operations.doctor.rules.backup import is_backup_learner, is_read_replica
+from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.damage import is_halted
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
 from etcdpy.operations.doctor.rules.quorum import MemberState, find_quorum, state_of
 from etcdpy.operations.doctor.rules.remedies import RECOVER
+from etcdpy.operations.doctor.rules.sites import check_moves, plan_failover
 lazy from etcdpy.operations.doctor.observations import Observations
 
 
@@ -57,7 +58,8 @@ def check_quorum(seen: Observations) -> Iterator[Finding | Unchecked]:
         yield Unchecked("the other members", f"there is no list of members: {seen.member_list_problem}")
     if quorum.is_confirmed is False:
         if not (seen.members and all(map(is_halted, seen.members))):  # else the damage is the only cause
-            yield _without_quorum(quorum.spare, seen)
+            yield (finding := _without_quorum(quorum.spare, seen))
+            yield from plan_failover(seen) if finding.code == "no-quorum" else ()
     elif (quorum.is_confirmed is None or seen.member_list_problem) and seen.login_failure is None:
         yield Finding(
             Severity.WARNING if any(contact.status for contact in seen.endpoints) else Severity.FAILING,
@@ -66,12 +68,12 @@ def check_quorum(seen: Observations) -> Iterator[Finding | Unchecked]:
             "Pass the client URL of a voting member, not that of a learner or a gRPC proxy, and a user with "
             "the role root. A login needs a quorum.",
         )
-    if quorum.spare is not None and quorum.voters % 2 == 0:
+    if quorum.spare is not None and quorum.voters % 2 == 0 and not any(check_moves(seen)):
         yield Finding(
             Severity.WARNING,
             "even-size",
             f"{quorum.voters} voting members survive no more failures than {quorum.voters - 1}.",
-            "If you are switching sites or changing members, finish that. Otherwise add a member with "
+            "If `etcdpyctl switchover` was interrupted, run the same line again. Otherwise add a member with "
             "--join, or remove one. Removal is permanent, so remove no working member while one is down.",
         )
 
@@ -98,10 +100,10 @@ def _without_quorum(spare: int | None, seen: Observations) -> Finding:
     remedy = (
         "The other members may be serving behind a network partition, so run doctor on their side too. "
         "Bring the missing members back with their data; that loses nothing. Mount their volumes, and start "
-        f"no empty member without --join. Only if the data of a majority is lost for good: {RECOVER}"
+        "no empty member without --join."
     )
-    if any(map(is_read_replica, seen.members)):
-        remedy += " To fail over to the replicas, follow docs/operate/second-site.md#fail-over."
+    if not any(plan_failover(seen)):
+        remedy += f" Only if the data of a majority is lost for good: {RECOVER}"
     return Finding(Severity.FAILING, "no-quorum", text, remedy)
 
 

@@ -23,7 +23,6 @@ _STEPS: Final = {
     "damaged-database": "If the other members are healthy, replace this one, which deletes its data: "
     "`{replace}`. If none has intact data, run `{recover_from}`.",
     "removed-member": "To use it again after that, run `{replace}`, which deletes its data.",
-    "left-out-writes": "This warning ends when you have moved or deleted the member's member.before-TIME.",
     "even-size": "Otherwise make their number odd.",
     **dict.fromkeys(
         (

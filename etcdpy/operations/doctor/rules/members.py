@@ -183,9 +183,12 @@ def describe_replicas(seen: Observations) -> Iterator[str]:
 
 def check_learners(seen: Observations) -> Iterator[Finding]:
     """Report learners, which should be promoted. Read replicas and backup learners are exempt."""
+    limits = {member.metrics.flags.get("max-learners", "1") for member in seen.members if member.metrics}
     for member in seen.members:
         if not member.is_learner or is_read_replica(member) or is_backup_learner(member, seen):
             continue
+        if limits - {"1"} and member.contact is not None and member.status is None:
+            continue  # probably a replica that is down or cut off, which catches up by itself
         state = state_of(member, seen)
         if not find_quorum(seen).is_confirmed:
             text = "is a learner."
@@ -196,7 +199,7 @@ def check_learners(seen: Observations) -> Iterator[Finding]:
         else:
             what = {MemberState.UNSTARTED: "has never started", MemberState.UNREACHABLE: "was not examined"}
             text = f"is a learner that {what.get(state, 'has a problem')}."
-            remedy = f"If it is not needed: etcdpyctl member remove {member.id:x}"
+            remedy = f"If it is no read replica, and not needed: etcdpyctl member remove {member.id:x}"
             # A learner whose status is unknown may be a read replica, which should not be promoted.
             if member.status is not None:
                 remedy = f"Promote it only when it works and has caught up. {remedy}"

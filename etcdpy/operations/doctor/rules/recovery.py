@@ -45,10 +45,9 @@ def check_left_out_writes(seen: Observations) -> Iterator[Finding]:
             "left-out-writes",
             f"The old data of {name} may have {writes} write{'s' * (writes != 1)} that the recovered cluster "
             "lacks, because the recovery has not read it.",
-            "Keep that data. To read it, build a copy with `etcdpyutl recover OLD-DATA --data-dir=SPARE`, "
-            "and start it with URLs of its own. `etcdpyctl dump ''` saves its keys, and `apply` writes those "
-            "that you leave in the file. This warning ends when the member has joined, and you have moved or "
-            "deleted its member.before-TIME.",
+            "Unless the recovery went back in time on purpose, run `etcdpyctl lost-writes DIR` to list them, "
+            "and add --replay to write them. DIR is a stopped member's directory, or a member.before-TIME. "
+            "This warning ends when the member has joined, and you have moved or deleted that old data.",
         )
 
 
