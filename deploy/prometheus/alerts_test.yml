@@ -189,6 +189,42 @@ tests:
     exp_samples:
     - {labels: '{job="etcd-lost"}', value: 1}
 
+- name: the voters of a lost site do not count after a failover
+  interval: 1m
+  input_series:
+  # The site of a is lost at 10m. The replica b is recovered at 20m, and loses its own quorum at 40m.
+  - {series: 'up{job="etcd", instance="a"}', values: 1x9 0x50}
+  - {series: 'etcd_server_is_learner{job="etcd", instance="a"}', values: 0x9 stale}
+  - {series: 'etcd_server_is_leader{job="etcd", instance="a"}', values: 1x9 stale}
+  - {series: 'up{job="etcd", instance="b"}', values: 1x60}
+  - {series: 'etcd_server_is_learner{job="etcd", instance="b"}', values: 1x19 0x40}
+  - {series: 'etcd_server_is_leader{job="etcd", instance="b"}', values: 0x19 1x19 0x20}
+  - {series: 'etcd_server_has_leader{job="etcd", instance="b"}', values: 1x9 0x9 1x19 0x20}
+  - {series: 'etcdpy_replica_lag_seconds{job="etcd", instance="b"}', values: 1x9 60+60x9 stale}
+  promql_expr_test:
+  - expr: &critical count by (alertname) (ALERTS{severity="critical", alertstate="firing"})
+    eval_time: 15m
+    exp_samples:
+    - {labels: '{alertname="EtcdQuorumLost"}', value: 1}
+  - {expr: *critical, eval_time: 30m, exp_samples: []}
+  - expr: *critical
+    eval_time: 50m
+    exp_samples:
+    - {labels: '{alertname="EtcdNoLeader"}', value: 1}
+    - {labels: '{alertname="EtcdQuorumLost"}', value: 1}
+
+- name: a switchover and its way back raise no alert
+  interval: 70s  # scrapes are not aligned with the rules' evaluations
+  input_series:
+  # The leader moves twice. In between, this old process joins again, and begins a new check of its data.
+  - {series: 'etcd_server_leader_changes_seen_total{job="etcd", instance="a"}', values: 1x19 2 1x2 2x36}
+  - {series: 'process_start_time_seconds{job="etcd", instance="a"}', values: -1000000x60}
+  - {series: 'etcdpy_start_timestamp_seconds{job="etcd", instance="a"}', values: -1000000x20 1260x39}
+  - {series: 'etcdpy_scrub_last_pass_timestamp_seconds{job="etcd", instance="a"}', values: 1x20 0x39}
+  - {series: 'etcdpy_scrub_period_seconds{job="etcd", instance="a"}', values: 86400x60}
+  promql_expr_test:
+  - {expr: 'count_over_time(ALERTS[1h])', eval_time: 60m, exp_samples: []}
+
 - name: a certificate's alert needs no cert-manager, and ends with its renewal
   interval: 1m
   input_series:

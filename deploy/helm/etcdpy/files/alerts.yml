@@ -16,9 +16,11 @@ groups:
         The cluster stops if half of its members or more are down.
 
   - alert: EtcdQuorumLost
-    # Learners do not count. One that has been down for a day is taken for a voter.
+    # Learners do not count. The targets may include former voters, such as those of a site that was lost.
+    # So a leader, which steps down without a majority, overrules the count.
     expr: >-
       avg by (job) (up{job=~".*etcd.*"} unless on (job, instance) last_over_time(etcd_server_is_learner[1d]) == 1) <= 0.5
+      unless on (job) etcd_server_is_leader == 1
     for: 1m
     labels:
       severity: critical
@@ -29,7 +31,8 @@ groups:
         Writes and linearizable reads fail. Start the other members.
 
   - alert: EtcdNoLeader
-    expr: etcd_server_has_leader == 0
+    # A read replica that is cut off stops no writes, and has EtcdReplicaLags.
+    expr: etcd_server_has_leader == 0 unless etcdpy_replica_lag_seconds
     for: 1m
     labels:
       severity: critical
@@ -40,7 +43,8 @@ groups:
         It cannot reach a majority of the members.
 
   - alert: EtcdLeaderChangesOften
-    expr: max by (job) (increase(etcd_server_leader_changes_seen_total[15m])) > 3
+    # `increase` extrapolates, so the three changes of a switchover and its way back count as more than 3.
+    expr: max by (job) (increase(etcd_server_leader_changes_seen_total[15m])) >= 4
     for: 5m
     labels:
       severity: warning
@@ -259,7 +263,7 @@ groups:
 
   - alert: EtcdScrubOverdue
     expr: >-
-      time() - (etcdpy_scrub_last_pass_timestamp_seconds > 0 or process_start_time_seconds)
+      time() - (etcdpy_scrub_last_pass_timestamp_seconds > 0 or etcdpy_start_timestamp_seconds or process_start_time_seconds)
       > (etcdpy_scrub_period_seconds > 0) + 2 * 86400
     for: 15m
     labels:
