@@ -20,7 +20,7 @@ ARCHIVE = "file:///mnt/backup/etcdpy"
 
 def test_service_survives_a_crash_a_rotation_and_a_recovery_by_root(node):
     def paste(commands):
-        prefix = "cd /root; export PATH=$PATH:/opt/etcdpy/bin\n"
+        prefix = "cd /root; export PATH=$PATH:/usr/local/bin\n"
         return node.control("guest", "bash", "-c", prefix + commands)
 
     def repeat(commands):
