@@ -79,14 +79,8 @@ def parse_metrics(text: str) -> Metrics:
         log_syncs=_durations(series, _LOG_SYNCS),
         commits=_durations(series, _COMMITS),
         round_trips={int(peer, 16): _durations(series, _ROUND_TRIPS, peer) for peer in peers},
-        connected_peers=frozenset(
-            int(labels.get("Remote", ""), 16)
-            for labels, count in series["etcd_network_active_peers"]
-            if count > 0
-        ),
-        foreign_peers=frozenset(
-            int(labels.get("Remote", ""), 16) for labels, _ in series["etcdpy_history_mismatch"]
-        ),
+        connected_peers=_remotes_in(series["etcd_network_active_peers"]),
+        foreign_peers=_remotes_in(series["etcdpy_history_mismatch"]),
         sent_bytes={int(labels.get("To", ""), 16): int(count) for labels, count in series[_SENT_BYTES]},
         history_id=int(labels_of("etcdpy_history_info").get("history_id", "0"), 16),
         split_clusters=_clusters_in(series[_SPLIT_BRAIN]),
@@ -139,6 +133,10 @@ def _listed_member(labels: dict[str, str]) -> pb.Member:
         peerURLs=labels.get("peer_urls", "").split(),
         clientURLs=labels.get("client_urls", "").split(),
     )
+
+
+def _remotes_in(series: Series) -> frozenset[int]:
+    return frozenset(int(labels.get("Remote", ""), 16) for labels, count in series if count > 0)
 
 
 def _clusters_in(series: Series) -> tuple[tuple[str, str], ...]:
