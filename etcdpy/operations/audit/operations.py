@@ -212,6 +212,7 @@ _BY_SERVICE: Final[dict[str, dict[str, Operation]]] = {
     "etcdpy.Backup": {"MakeBase": _change("backup_base")},
     "etcdpy.Replica": {"BecomeReplica": _change("become_replica")},
     "etcdpy.Learner": {"CatchUp": Operation("catch_up", ALL)},
+    "etcdpy.Recovery": {"Describe": Operation("describe_recovery", ALL)},
     "etcdpy.Usage": {"Scan": Operation("usage", ALL)},
     "etcdpy.Top": {"Count": Operation("top", ALL)},
     "etcdpy.Overload": {"SlowedClients": Operation("slowed_clients", ALL)},

@@ -92,6 +92,7 @@ async def test_every_grpc_method_has_a_path(tmp_path: Path) -> None:
     assert set(router.paths) - served == {
         "/etcdpy.Learner/CatchUp",
         "/etcdpy.Overload/SlowedClients",
+        "/etcdpy.Recovery/Describe",
         "/etcdpy.Top/Count",
         "/etcdpy.Usage/Scan",
         "/etcdserverpb.KV/RangeStream",

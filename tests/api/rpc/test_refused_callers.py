@@ -174,6 +174,7 @@ METHODS = {
     for method in service.methods
 }
 METHODS["/etcdpy.Learner/CatchUp"] = METHODS["/etcdserverpb.Maintenance/Snapshot"]  # it has the same messages
+METHODS["/etcdpy.Recovery/Describe"] = METHODS["/etcdpy.Learner/CatchUp"]
 # As in etcd, these tell every user whether a lease exists.
 SHOW_LEASES = {LEASE + name for name in ("LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "LeaseTimeToLive")}
 

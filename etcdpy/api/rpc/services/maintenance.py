@@ -10,6 +10,7 @@ from etcdpy.api.rpc.grpc.permissions import check_admin, check_user
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Method, OnLearner, RpcType
 from etcdpy.api.rpc.services.base import Service, run_read
+from etcdpy.foundation.paths import is_present
 from etcdpy.proto.rpc_pb2 import (
     AlarmRequest,
     AlarmResponse,
@@ -24,7 +25,11 @@ from etcdpy.proto.rpc_pb2 import (
 )
 from etcdpy.server.interfaces.errors import Stopped, UnknownMethod
 from etcdpy.server.snapshots.stream import SnapshotAborted
+from etcdpy.server.startup.bootstrap import layout
+from etcdpy.server.startup.fence import RECORD_NAME
 from etcdpy.state.auth import AuthError
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage.backend import Bucket
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.api.rpc.services.health import Health
@@ -59,6 +64,7 @@ class Maintenance(Service):
             Method(service + "HashKV", RpcType.UNARY, self.hash_kv, while_damaged=True),
             Method(service + "Snapshot", RpcType.SERVER_STREAM, self.snapshot, OnLearner.ALWAYS),
             Method("/etcdpy.Learner/CatchUp", RpcType.UNARY, self.catch_up, OnLearner.ALWAYS),
+            Method("/etcdpy.Recovery/Describe", RpcType.UNARY, self.describe_recovery),
             Method(service + "MoveLeader", RpcType.UNARY, self.move_leader, while_damaged=True),
             Method(service + "Downgrade", RpcType.UNARY, self.downgrade),
         ]
@@ -88,6 +94,17 @@ class Maintenance(Service):
         check_user(self._member, call)
         member = self._member
         call.reply(self.header(member.state.store.revision) + member.status())
+
+    def describe_recovery(self, call: Call, data: bytes) -> None:
+        """Respond with the record of the recovery, and its first revision if no later one is compacted."""
+        check_admin(self._member, call)
+        store = self._member.state.store
+        path = layout(self._member.config).wal_dir / RECORD_NAME
+        response = SnapshotResponse(blob=path.read_bytes() if is_present(path) else b"")
+        # A recovery raises the revision by writing an empty row, and compacts there.
+        if store.backend.get(Bucket.KEY, encode_revision(max(store.compact_revision, 0))) == b"":
+            response.header.revision = store.compact_revision
+        call.reply(response.SerializeToString())
 
     def defragment(self, call: Call, data: bytes) -> None:
         """Release the backend's unused space to the file system."""
