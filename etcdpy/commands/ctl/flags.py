@@ -264,6 +264,16 @@ ROLLBACK: Final = (
     ANY_PREFIX,
     *CONFIRMATION,
 )
+LOST_WRITES: Final = (
+    Flag("wal-dir", "", "The old member's --wal-dir, if it has one"),
+    Flag("values", False, "Also show the value of each put"),
+    Flag("replay", False, "Give each key the value of its last lost write"),
+    Flag("skip-modified", False, "Leave keys alone that have changed since the failover"),
+    Flag("skip-uncertain", False, "Leave keys alone whose deletion a compaction may hide"),
+    Flag("create-uncertain", False, "Create those keys, although that may undo a deletion"),
+    Flag("skip-accounts", False, "Replay the keys without the lost changes of users, roles and v2 keys"),
+    *CONFIRMATION,
+)
 KUBE_PREFIX: Final = Flag("etcd-prefix", "/registry", "Prefix of Kubernetes' keys, as the API server has it")
 KUBE_DELETED: Final = (
     Flag("namespace", "", "Show only this namespace", short="n"),

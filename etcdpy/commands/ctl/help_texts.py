@@ -144,6 +144,14 @@ ROLLBACK_EXAMPLES: Final = f"""  # Undo a deletion made at revision 1043
   # Preview a rollback to a point in time that the cluster has already compacted
   {NAME} rollback /app/ --prefix --from-backup=file:///backup --to-time=2026-12-24T18:00:00Z --dry-run"""
 
+LOST_WRITES: Final = """Lists the writes that an old member has, and that the recovered cluster lacks.
+
+Name the data directory of a stopped member, or of one that has set its data aside and joined the new cluster.
+The directory is not changed. The command needs the role root, and space in TMPDIR for a copy of the database.
+
+--replay asks, and then writes the keys, except those with a lease. If it would have to skip anything else, it
+writes nothing, and names the flag that accepts this. Run it again to finish after an interruption."""
+
 KUBE_DELETED: Final = """Lists deleted Kubernetes objects, newest first.
 
 An object has one row with all that went with it. The revision is the one at which its deletion began. The

@@ -46,6 +46,8 @@ class KeyState(IntEnum):
     """The key exists with another value, and the command only creates keys."""
     LOCK = 6
     """The write would copy, move or replace the key of a lock."""
+    UNCERTAIN = 7
+    """The key is missing, and a compaction hides whether a client has deleted it."""
 
 
 class Change(NamedTuple):

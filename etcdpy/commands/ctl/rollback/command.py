@@ -43,10 +43,15 @@ def _run(history: History[CommandClient], plan: Plan, run: RunRevisions | None, 
         target, known = plan_revert(history, plan, run, options)
         report = RevertReport(history, plan, target, run)
     _check_losses(history, plan, options)
+    carry_out(history, plan, report, known, options)
+
+
+def carry_out(history: History, plan: Plan, report: RollbackReport, known: int, options: Options) -> None:
+    """Preview, confirm and write a plan that knows all writes up to the revision `known`."""
     with PlanWatch(history, plan, known) as watch:
         watch.catch_up()
         with watch.lock:
-            endangered = EndangeredObjects(history.client, plan)
+            endangered = EndangeredObjects(report.history.client, plan)
         if running := endangered.find_running_manager():
             with watch.lock:
                 steps.refuse(report, [running])
