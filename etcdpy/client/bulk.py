@@ -1,20 +1,22 @@
 """Reads and writes many single keys, in batches that fit the server's limits and run concurrently."""
 
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
 
 from etcdpy.client import op, rpcs
 from etcdpy.client.batch_limits import BYTES_MAX, DEFAULT_OPERATIONS, Limits
-from etcdpy.client.errors import BulkWriteError, EtcdError
+from etcdpy.client.errors import TEXT_NO_LEADER, BulkWriteError, EtcdError
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.results import BulkResult, GetResult
-from etcdpy.client.transport.retry import exceeds_limit
+from etcdpy.client.transport.retry import PAUSE_MAX_S, exceeds_limit
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.base import Calls
 
 # More requests hide more latency, but leave more keys unknown after a failure.
 IN_FLIGHT_MAX: Final = 4
+_PASSING_REFUSALS: Final = (TEXT_NO_LEADER, "raft proposal dropped", "etcdserver: too many requests")
 
 
 class Batches:
@@ -32,6 +34,7 @@ class Batches:
         self.failed: list[tuple[range, BaseException]] = []
         self._sizes = sizes
         self._send = send
+        self._client = client
         self._transport = client._caller.transport
         self._lock = self._transport.new_lock()
         self._changed = self._transport.new_condition(self._lock)
@@ -76,8 +79,14 @@ class Batches:
                 self._unsent.appendleft(rest[count:])
             self._in_flight += 1
         batch = rest[:count]
+        deadline = self._client._caller.deadline(self._client._timeout)
+
+        def may_retry(error: EtcdError) -> bool:
+            is_late = self._is_stopped or (deadline is not None and time.monotonic() >= deadline)
+            return error.text in _PASSING_REFUSALS and not error.maybe_applied and not is_late
+
         try:
-            await self._send(batch)
+            await self._client._retry(lambda: self._send(batch), may_retry, pause_s=PAUSE_MAX_S)
             self.done.append(batch)
         except BaseException as error:
             self._handle_failure(batch, error)
@@ -100,18 +109,18 @@ class Batches:
                 self.failed.append((batch, error))
 
 
-def checked_keys(keys: Iterable[Key]) -> list[bytes]:
-    """Return the keys as bytes. Raises TypeError or ValueError, so that a mistake writes nothing."""
+def checked_keys[K: Key](keys: Iterable[K]) -> list[K]:
+    """Return the keys as a list. Raises TypeError or ValueError, so that a mistake writes nothing."""
     if isinstance(keys, str | bytes):
         raise TypeError("`keys` is a collection of keys, not a single key")
-    names = [as_bytes(key) for key in keys]
-    if not all(names):
+    names = list(keys)
+    if not all(map(as_bytes, names)):
         raise ValueError("a key is empty")
     return names
 
 
 async def read_keys(
-    client: Calls, keys: Sequence[bytes], *, revision: int = 0, count_only: bool = False
+    client: Calls, keys: Sequence[Key], *, revision: int = 0, count_only: bool = False
 ) -> tuple[int, list[GetResult]]:
     """Return the revision of the reads and one result for each key. Raises EtcdError.
 
@@ -136,7 +145,7 @@ async def read_keys(
             result.header = header
             results[index] = result
 
-    batches = Batches(client, [len(key) for key in keys], send)
+    batches = Batches(client, [len(as_bytes(key)) for key in keys], send)
     await batches.run()
     if batches.failed:
         error = batches.failed[0][1]
@@ -144,32 +153,33 @@ async def read_keys(
     return revision, [results[index] for index in range(len(keys))]
 
 
-async def write_keys(
-    client: Calls, keys: list[bytes], values: list[bytes] | None = None, lease: int = 0
-) -> BulkResult:
-    """Put distinct keys, or delete them if there are no values. Raises BulkWriteError."""
+async def write_keys(client: Calls, pairs: Iterable[tuple[Key, Key]], lease: int | None) -> BulkResult:
+    """Put the pairs, or delete their keys if `lease` is None. Raises BulkWriteError."""
+    given = {as_bytes(key): (key, as_bytes(value)) for key, value in pairs}
+    keys = checked_keys(given)
+    values = [value for _, value in given.values()]
     results: list[BulkResult] = []
 
     async def send(batch: range) -> None:
         # `op` would copy each value twice.
         request = pb.TxnRequest()
         for index in batch:
-            if values is None:
+            if lease is None:
                 request.success.add().request_delete_range.key = keys[index]
             else:
                 put = request.success.add().request_put
                 put.key = keys[index]
                 put.value = values[index]
                 put.lease = lease
-        if values is not None and len(batch) == 1:  # the largest value does not fit into a transaction
+        if lease is not None and len(batch) == 1:  # the largest value does not fit into a transaction
             header = (await client._send(rpcs.PUT, request.success[0].request_put)).header
             results.append(BulkResult(header.revision, 1))
             return
         done = await client._send(rpcs.TXN, request)
-        count = len(batch) if values else sum(part.response_delete_range.deleted for part in done.responses)
-        results.append(BulkResult(done.header.revision, count))
+        deleted = (part.response_delete_range.deleted for part in done.responses)
+        results.append(BulkResult(done.header.revision, sum(deleted) if lease is None else len(batch)))
 
-    sizes = [len(key) + (len(values[index]) if values else 0) for index, key in enumerate(keys)]
+    sizes = [len(key) + len(value) for key, value in zip(keys, values, strict=True)]
     batches = Batches(client, sizes, send)
     await batches.run()
     if batches.failed:
@@ -177,7 +187,7 @@ async def write_keys(
         written = {index for batch in batches.done for index in batch}
         unknown = {index for batch, error in batches.failed if _in_doubt(error) for index in batch}
         groups = (written, set(range(len(keys))) - written - unknown, unknown)
-        lists = ([keys[index] for index in sorted(group)] for group in groups)
+        lists = ([given[keys[index]][0] for index in sorted(group)] for group in groups)
         raise BulkWriteError(_as_etcd_error(cause), *lists) from cause
     revision = max((result.revision for result in results), default=0)
     return BulkResult(revision, sum(result.count for result in results))

@@ -5,7 +5,7 @@ subclass if programs need to distinguish it from other errors with the same code
 """
 
 from collections.abc import Mapping
-from typing import Final, cast
+from typing import Any, Final, cast
 
 import grpc
 
@@ -153,13 +153,13 @@ class BulkWriteError(EtcdError):
     """`put_many` or `delete_many` has failed. Its cause is the first error, whose `code` and `text` it has.
 
     Attributes:
-        written: the keys that were written or deleted.
+        written: the keys that were written or deleted. Each key is `str` or `bytes`, as it was passed.
         not_written: the keys that were left as they were.
         unknown: the keys whose request may or may not have taken effect.
     """
 
     def __init__(
-        self, cause: EtcdError, written: list[bytes], not_written: list[bytes], unknown: list[bytes]
+        self, cause: EtcdError, written: list[Any], not_written: list[Any], unknown: list[Any]
     ) -> None:
         super().__init__(cause.text, cause.code, maybe_applied=bool(written or unknown))
         self.written = written

@@ -12,13 +12,13 @@ from etcdpy.client import op, rpcs
 from etcdpy.client.arguments import checked_ttl
 from etcdpy.client.base import Calls, operation_method
 from etcdpy.client.errors import EtcdError
-from etcdpy.client.keys import Key, Keys, as_bytes
 from etcdpy.client.paging import read_pages
 from etcdpy.client.results import BulkResult, GetResult, KeyValue, PutResult, key_value
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.client.transport.retry import is_stream_interrupted
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.bulk import checked_keys, read_keys, write_keys
+lazy from etcdpy.client.keys import Key, Keys
 
 PAGE_KEYS = 1000
 
@@ -95,9 +95,7 @@ class KvCalls(Calls):
             BulkWriteError: a request has failed. The error lists the keys by their outcome.
         """
         pairs = items.items() if isinstance(items, Mapping) else map(_checked_pair, items)
-        values = {as_bytes(key): as_bytes(value) for key, value in pairs}
-        lease_id = 0 if lease is None else op.lease_id(lease)
-        return await write_keys(self, checked_keys(values), list(values.values()), lease_id)
+        return await write_keys(self, pairs, 0 if lease is None else op.lease_id(lease))
 
     @sync_or_async
     async def get_many(self, keys: Iterable[Key], *, revision: int = 0) -> list[GetResult]:
@@ -114,7 +112,7 @@ class KvCalls(Calls):
     @sync_or_async
     async def delete_many(self, keys: Iterable[Key]) -> BulkResult:
         """Delete any number of single keys, in several transactions. Raises BulkWriteError."""
-        return await write_keys(self, list(dict.fromkeys(checked_keys(keys))))
+        return await write_keys(self, ((key, b"") for key in checked_keys(keys)), None)
 
     @sync_or_async_iterator
     def pages(

@@ -149,6 +149,33 @@ def test_lost_response_makes_its_keys_unknown(client):
     assert sorted(error.written + error.unknown + error.not_written) == list(wanted)
 
 
+def test_error_lists_the_keys_as_they_were_passed(shared_server):
+    wanted = {"k/text": "1", b"k/bytes": "2", "k/é": "3"}
+    with shared_server.client() as client, pytest.raises(BulkWriteError) as raised:
+        client.put_many(wanted, lease=1234)
+    assert raised.value.not_written == list(wanted)
+
+
+@pytest.mark.parametrize("text", ["etcdserver: no leader", "raft proposal dropped"])
+def test_refusal_during_an_election_is_repeated_until_the_timeout(shared_server, connect, monkeypatch, text):
+    monkeypatch.setattr(bulk, "PAUSE_MAX_S", 0.001)
+    refusals = [text] * 3
+
+    async def refuse(send, rpc, request):
+        if refusals:
+            raise error_from_status(grpc.StatusCode.UNKNOWN, refusals.pop())
+        return await send()
+
+    client = connect(shared_server.endpoint, timeout=WAIT_S)
+    intercept(client, refuse)
+    assert client.put_many(items(300)).count == 300
+    assert {kv.version for kv in client.get(prefix("k/"))} == {1}
+    assert client.delete_many(items(300)).count == 300
+    refusals += [text] * 1000
+    with pytest.raises(BulkWriteError, match="0 written, 300 not, 0 unknown"):
+        client.within(0.01).delete_many(items(300))
+
+
 def test_each_failed_batch_counts(shared_server):
     """One batch is refused, and then the responses of those in flight beside it are lost."""
     wanted = items(128 * (2 + bulk.IN_FLIGHT_MAX))
