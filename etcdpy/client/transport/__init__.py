@@ -8,6 +8,7 @@
     routes              TLS for each endpoint: renewed certificates, and a tunnel if grpcio's TLS fails
     cluster_choice      refuses the endpoints of a cluster that a recovery has replaced
     token_cache         the auth token, with one login for all concurrent RPCs
+    term                ends the writes and waits of a leader's task with its leadership
     member_follower     adds the members' client URLs to the endpoints
     srv                 endpoints from DNS SRV records
     forks               detaches a child process from its parent's connections

@@ -37,6 +37,7 @@ from etcdpy.foundation.text_input import find_wrapping, read_password_file
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.namespace import Namespace
 lazy from etcdpy.client.transport import Metadata, Transport
+lazy from etcdpy.client.transport.term import Term
 
 # After these errors the next RPC goes to another endpoint, even if the failed RPC is not retried.
 _MEMBER_IN_TROUBLE: Final = frozenset({grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED})
@@ -65,6 +66,7 @@ class Caller:
     """Sends RPCs to the current endpoint, and fails over to the next endpoint on errors.
 
     Attributes:
+        term: the leadership with which the writes, watches and views of this copy end, if any.
         on_failure: called with the endpoint after each attempt that could not reach it or got no response.
         namespace: translates the keys of all requests and responses; None leaves them unchanged.
         problems: what is wrong in the client's background parts.
@@ -73,6 +75,7 @@ class Caller:
     def __init__(self, settings: Settings, transport: Transport) -> None:
         self.settings = settings
         self.transport = transport
+        self.term: Term | None = None
         self.rng = random.Random()
         self.namespace: Namespace | None = None
         self.problems = Problems(forks.new_lock())
@@ -201,7 +204,8 @@ class Caller:
                     if fixed is None:
                         self.clusters.check(target)
                     if isinstance(rpc, rpcs.UnaryRpc):
-                        response = await self.transport.send(target, rpc, request, _left(deadline), metadata)
+                        sender = self.term or self.transport
+                        response = await sender.send(target, rpc, request, _left(deadline), metadata)
                     else:
                         response = await self.first_response(target, rpc, request, _left(deadline), metadata)
                     if fixed is None:

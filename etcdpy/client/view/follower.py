@@ -117,6 +117,8 @@ class Follower:
         """Start following, and wait for the first snapshot. `timeout` applies to each step of the load."""
         if self._caller.is_closed:
             raise Closed("the client is closed")
+        if self._caller.term is not None:
+            self._caller.term.adopt(self)
         self._run_in_background()
         try:
             steps = -1
@@ -176,8 +178,6 @@ class Follower:
     def close(self) -> None:
         """Stop following, because the user has closed the view."""
         self.is_closed_by_user = True
-        self._connection.close()
-        self._values.close()
         self._end(Closed("the view is closed"))
 
     # Forks.
@@ -426,6 +426,9 @@ class Follower:
             self.changed.notify()
 
     def _end(self, error: EtcdError) -> None:
+        if self.is_closed_by_user or (self._caller.term is not None and self._caller.term.is_stopped):
+            self._connection.close()
+            self._values.close()
         with self.lock:
             if self.has_ended:
                 return

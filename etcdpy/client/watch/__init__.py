@@ -13,7 +13,7 @@ import grpc
 
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.base import Calls
-from etcdpy.client.errors import AuthFailed, Closed, DeadlineExceeded
+from etcdpy.client.errors import AuthFailed, Closed, DeadlineExceeded, EtcdError
 from etcdpy.client.keys import Keys, bounds
 from etcdpy.client.results import Batch, Event, event
 from etcdpy.client.sync_async import (
@@ -111,6 +111,14 @@ class BaseWatch:
 
     def _cancel(self) -> None:
         self._stream.cancel(self._state)
+
+    def _end(self, error: EtcdError) -> None:
+        """Cancel the watch, drop its unread events, and make its readers raise this error."""
+        with self._stream.lock:
+            self._cancel()
+            self._state.error = error
+            self._state.batches.clear()
+            self._pending_events.clear()
 
     async def _wait_created(self, timeout: float | None) -> None:
         """Wait until the server has created the watch."""
@@ -295,6 +303,8 @@ class WatchCalls(Calls):
             await self._caller.token(deadline)
         watch = cls(stream, keys, request, self._caller.namespace, other)
         try:
+            if self._caller.term is not None:
+                self._caller.term.adopt(watch)
             await watch._wait_created(None if deadline is None else max(deadline - time.monotonic(), 0.0))
         except BaseException:
             watch._cancel()
