@@ -42,7 +42,9 @@ lazy from etcdpy.client import op as op
 lazy from etcdpy.client.auth import AuthStatus as AuthStatus
 lazy from etcdpy.client.auth import Permission as Permission
 lazy from etcdpy.client.client import AsyncClient as AsyncClient
+lazy from etcdpy.client.client import AsyncLeadership as AsyncLeadership
 lazy from etcdpy.client.client import Client as Client
+lazy from etcdpy.client.client import Leadership as Leadership
 lazy from etcdpy.client.cluster import Alarm as Alarm
 lazy from etcdpy.client.cluster import HashKv as HashKv
 lazy from etcdpy.client.cluster import Member as Member

@@ -139,15 +139,15 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
     def while_leader(
         self,
         name: Key,
-        task: Callable[[Election, Event], object],
+        task: Callable[[Leadership, Event], object],
         *,
         value: str | bytes = b"",
         ttl: int = LOCK_TTL_S,
     ) -> LeaderTask:
         """Campaign in the background, and run a task whenever this client leads.
 
-        After a lost leadership, or an exception, which is logged, the client campaigns again. If the task
-        returns without having been stopped, the client resigns for good.
+        After a lost leadership the client campaigns again, and after an exception too, with a back-off of up
+        to 30 s. Both appear in `problems`. A task that returns keeps the leadership until `wait` or `close`.
 
         Args:
             task: gets the election, and a `threading.Event` that is set when it must stop. With
@@ -158,7 +158,7 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
         Raises:
             EtcdError: the cluster cannot be reached at the start, or the user may not write under the name.
         """
-        return run_sync(LeaderTask(self, name, task, value, ttl)._open())
+        return run_sync(LeaderTask(self, Leadership, name, task, value, ttl)._open())
 
     def semaphore(
         self, name: Key, limit: int, *, ttl: int = LOCK_TTL_S, lease: Lease | None = None
@@ -258,13 +258,13 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
     def while_leader(
         self,
         name: Key,
-        task: Callable[[AsyncElection], Coroutine[Any, Any, object]],
+        task: Callable[[AsyncLeadership], Coroutine[Any, Any, object]],
         *,
         value: str | bytes = b"",
         ttl: int = LOCK_TTL_S,
     ) -> PendingResource[AsyncLeaderTask]:
         """Run a task whenever this client leads, and cancel it otherwise; see `Client.while_leader`."""
-        return PendingResource(AsyncLeaderTask(self, name, task, value, ttl)._open())
+        return PendingResource(AsyncLeaderTask(self, AsyncLeadership, name, task, value, ttl)._open())
 
     def semaphore(
         self, name: Key, limit: int, *, ttl: int = LOCK_TTL_S, lease: AsyncLease | None = None
@@ -338,6 +338,23 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
 
     async def __aexit__(self, kind: object, error: object, trace: object) -> None:
         await self.close()
+
+
+class Leadership(Election):
+    """The election that `while_leader` passes to its task.
+
+    Attributes:
+        client: a copy of the client. Its watches, views, registrations and waits for locks or items end with
+            an error when the task must stop. Its writes raise `NotHeld` once the leadership has ended.
+    """
+
+    client: Client
+
+
+class AsyncLeadership(AsyncElection):
+    """The election that `AsyncClient.while_leader` passes to its task; see `Leadership`."""
+
+    client: AsyncClient
 
 
 def _merge_settings(settings: Settings | None, **arguments: Any) -> Settings:

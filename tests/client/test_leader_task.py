@@ -2,6 +2,7 @@
 
 import asyncio
 import queue
+import sys
 import threading
 
 import pytest
@@ -63,6 +64,12 @@ class Job:
 @pytest.fixture(autouse=True)
 def short_pause(monkeypatch):
     monkeypatch.setattr(leader_task, "CAMPAIGN_PAUSE_S", 0.01)
+    monkeypatch.setattr(leader_task, "REMOVAL_WAIT_S", WAIT_S)
+
+
+@pytest.fixture
+def short_settling(monkeypatch):
+    monkeypatch.setattr(leader_task, "SETTLE_S", 0.02)
 
 
 @pytest.fixture
@@ -140,12 +147,89 @@ def test_deleted_key_is_noticed_after_a_refused_read(client, admin, monkeypatch)
     job.handle.close()
 
 
-def test_exception_is_logged_and_a_return_ends_the_campaigns(client, admin, caplog):
+def test_exception_is_logged_and_waiting_for_a_return_ends_the_campaigns(client, admin, caplog):
     job = Job(client, ZeroDivisionError("a bug"), None)
     assert job.handle.wait(WAIT_S)
     job.expect("start", "start")
     assert (job.events.empty(), candidates(admin)) == (True, [])
     assert "ZeroDivisionError: a bug" in caplog.text
+
+
+def reasons(client):
+    return " ".join(f"{problem.what}: {problem.why}" for problem in client.problems())
+
+
+def test_returned_task_keeps_the_leadership_and_runs_again_after_a_loss(shared_server, connect_running):
+    client = connect_running(shared_server.endpoint, timeout=WAIT_S)
+    job = Job(client, None, None, name="returns")
+    job.expect("start")
+    eventually(lambda: job.handle._has_returned)
+    assert (job.handle.is_leader, client.delete(prefix("returns/")).deleted) == (True, 1)
+    job.expect("start")
+    job.handle.close()
+
+
+def test_failing_task_backs_off_and_is_logged_once(shared_server, connect_running, monkeypatch, caplog):
+    monkeypatch.setattr(leader_task, "SETTLE_S", WAIT_S)
+    monkeypatch.setattr(leader_task, "PAUSE_S_MAX", 0.05)
+    client = connect_running(shared_server.endpoint, timeout=WAIT_S)
+    job = Job(client, *[ZeroDivisionError("a bug")] * 3, name="fails")
+    job.expect(*["start"] * 4)
+    assert (job.handle._pause_s, len(caplog.messages)) == (0.05, 1)
+    assert "ZeroDivisionError('a bug')" in reasons(client)
+    job.handle.close()
+    assert client.problems() == []
+
+
+def test_problems_end_once_a_campaign_lasts(shared_server, connect_running, short_settling, caplog):
+    client = connect_running(shared_server.endpoint, timeout=WAIT_S)
+    job = Job(client, ZeroDivisionError(), name="heals")
+    job.expect("start", "start")
+    client.delete(prefix("heals/"))
+    job.expect("stop", "start")
+    eventually(lambda: not client.problems())
+    assert "the campaign for b'heals': works again" in caplog.text
+    assert "the leader's task of b'heals': works again" in caplog.text
+    job.handle.close()
+
+
+def test_exit_of_a_task_is_a_problem(shared_server, monkeypatch):
+    ends = queue.SimpleQueue()
+    monkeypatch.setattr(threading, "excepthook", ends.put)
+    with shared_server.client() as client:
+        assert client.while_leader("exits", lambda election, stop: sys.exit(3)).wait(WAIT_S)
+        assert ends.get(timeout=WAIT_S).exc_type is SystemExit
+        assert "SystemExit(3)" in reasons(client)
+
+
+def test_deposed_task_that_runs_on_is_a_problem(shared_server, connect_running, short_settling):
+    client = connect_running(shared_server.endpoint, timeout=WAIT_S)
+    job = Job(client, name="slow")
+    job.expect("start")
+    job.may_end.clear()
+    client.delete(prefix("slow/"))
+    eventually(lambda: "still runs, and another replica may lead" in reasons(client))
+    job.may_end.set()
+    eventually(lambda: not client.problems())
+    job.handle.close()
+
+
+def test_only_a_timeout_lets_close_resign_before_the_task_ends(
+    shared_server, connect_running, short_settling
+):
+    client = connect_running(shared_server.endpoint, timeout=WAIT_S)
+    job = Job(client, name="stuck")
+    job.expect("start")
+    job.may_end.clear()
+    closing = threading.Thread(target=job.handle.close)
+    closing.start()
+    eventually(lambda: "`close` waits for it" in reasons(client))
+    assert job.handle.is_leader
+    job.handle.close(timeout=0)
+    eventually(lambda: not client.get(prefix("stuck/")))
+    assert (closing.is_alive(), job.handle.is_leader) == (True, False)
+    job.may_end.set()
+    closing.join()
 
 
 def test_closed_candidate_never_runs(client, admin):

@@ -55,6 +55,9 @@ async def main(client: AsyncClient, blocking: Client) -> None:
     blocking.while_leader("l", lambda election, stop: stop.wait(election.revision)).wait()
     await client.while_leader("l", lambda election: election.proclaim("v"))
     await client.while_leader("l", lambda election: election.check())  # wrong
+    await client.while_leader("l", lambda election: election.client.put("k", "v"))
+    blocking.while_leader("l", lambda election, stop: election.client.get("k").value).close(timeout=1)
+    blocking.while_leader("l", lambda election, stop: election.client.put("k", 1))  # wrong
 """
 # Both checkers require an `await` by default only for the exact type `Coroutine`, which has no `async with`.
 UNUSED_CALLS = [

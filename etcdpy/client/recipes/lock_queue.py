@@ -45,6 +45,9 @@ class QueueEntry(LineEntry):
                 return False
         return True
 
+    def _is_contender(self, other: KeyValue) -> bool:
+        return bool(other.lease) and other.key == self._prefix + b"%x" % other.lease
+
     def _name_in_client(self, lease: Lease | AsyncLease) -> tuple[int, bytes]:
         """Return an id for the key. It includes the namespace, because namespaces can share a lease."""
         return lease.id, self._client._caller.cluster_key(self._prefix)
@@ -139,7 +142,7 @@ class QueueEntry(LineEntry):
             revision = found.create_revision
         # The condition makes retries safe: the key of a later claim has a different creation revision.
         txn = op.txn(compare.create_revision(claim.key, "==", revision), op.delete(claim.key))
-        await self._client._send(rpcs.TXN, txn.request, repeatable=True, writes=True)
+        await self._client._with_term(None)._send(rpcs.TXN, txn.request, repeatable=True, writes=True)
 
 
 def _claims_of(lease: Lease | AsyncLease) -> ClaimRegistry:

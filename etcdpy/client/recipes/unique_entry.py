@@ -53,7 +53,7 @@ class UniqueEntry(LineEntry):
         # Safe to retry: each deletion either checks the claim's revision or names a key that is never reused.
         request = op.txn((), self._deletions(claim)).request
         try:
-            await self._client._send(rpcs.TXN, request, repeatable=True, writes=True)
+            await self._client._with_term(None)._send(rpcs.TXN, request, repeatable=True, writes=True)
         except LeaseNotFound:
             pass  # the keys expired with the lease
 

@@ -14,6 +14,7 @@ another member. If the waiter does lose its position, it finds out because its l
 """
 
 import contextlib
+import copy
 import math
 import os
 import time
@@ -21,7 +22,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, Literal
+from typing import Final, Literal, Self
 from weakref import WeakValueDictionary
 lazy from contextlib import AbstractContextManager
 
@@ -40,6 +41,7 @@ from etcdpy.client.watch import BaseWatch, WatchCalls
 from etcdpy.client.watch.stream import WatchStream
 lazy from etcdpy.client.compare import Compare
 lazy from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.client.transport.term import Term
 
 # How long a cancelled task waits for the removal of its key. The removal then continues in the background.
 REMOVAL_WAIT_S: Final = 2.0
@@ -89,6 +91,13 @@ class LineCalls(WatchCalls, LeaseCalls):
         self._lease_stream = LeaseStream(caller)
         self._renewal_stream = RenewalStream(caller)
         self._claims = ClaimRegistry()
+
+    def _with_term(self, term: Term | None) -> Self:
+        """Return a copy that ends with this term. Cleanup passes None, because it must outlast a term."""
+        view = copy.copy(self)
+        view._caller = copy.copy(self._caller)
+        view._caller.term = term
+        return view
 
     async def _leave_lines(self) -> None:
         """Abort all waits and delete the waiters' keys before the client closes. Owners keep their keys."""
@@ -278,6 +287,9 @@ class LineEntry(ABC):
         """Return the limit on the number of owners that is stored in another client's wait-queue key."""
         return 1
 
+    def _is_contender(self, other: KeyValue) -> bool:
+        return bool(other.lease)
+
     async def _take_turn(self, claim: Claim) -> bool:
         """Become an owner after reaching the front of the wait queue. Return False on timeout."""
         own = await self._read(claim, op.get(claim.key))
@@ -316,6 +328,8 @@ class LineEntry(ABC):
     async def _acquire(self, value: bytes, timeout: float | None) -> bool:
         """Wait until this client is an owner. After `timeout` seconds, withdraw and return False."""
         deadline = self._client._caller.deadline(checked_timeout(timeout))
+        if self._client._caller.term is not None:
+            self._client._caller.term.adopt()
         with self._lock:
             if self._claim is not None and self._claim.pid == os.getpid():
                 raise NotHeld(
@@ -503,11 +517,17 @@ class LineEntry(ABC):
             descending=True,
             limit=2 * self._limit - 1,
             max_create_revision=claim.revision - 1,
-            keys_only=self._limit == 1,
         )
-        while self._must_wait((ahead := await self._read(claim, nearest)).kvs):
-            if not await self._wait_until_gone(claim, ahead):
-                return await self._take_out_of_turn(claim)
+        caller = self._client._caller
+        with contextlib.closing(caller.problems.reporter(f"the wait for {self._name!r}")) as problem:
+            while self._must_wait((ahead := await self._read(claim, nearest)).kvs):
+                if strays := [caller.cluster_key(kv.key) for kv in ahead if not self._is_contender(kv)]:
+                    problem.report(f"the key {strays[0]!r} blocks it and is no contender; move or delete it")
+                else:
+                    problem.resolve()
+                if not await self._wait_until_gone(claim, ahead):
+                    return await self._take_out_of_turn(claim)
+            problem.resolve()
         return await self._take_turn(claim)
 
     async def _enqueue(self, claim: Claim, value: bytes) -> None:
@@ -595,7 +615,10 @@ class LineEntry(ABC):
         is_finished = True
         try:
             await self._before_removal(claim)
-            if claim.lease is not None and self._given_lease is None:
+            term = self._client._caller.term
+            if claim.lease is not None and self._given_lease is None and term and term.is_stopped:
+                await revoke_briefly(claim.lease)
+            elif claim.lease is not None and self._given_lease is None:
                 expiry = claim.lease._handle.lease.deadline
                 # Revoking the lease deletes the key. The lease id is never reused, so a retry is harmless.
                 await self._try_members(
@@ -639,6 +662,12 @@ class LineEntry(ABC):
         with claim.lock:
             claim.is_removed = True
             claim.changed.notify()
+
+
+async def revoke_briefly(lease: BaseLease) -> None:
+    """Revoke a lease with a short timeout, so that an outage does not delay the program's exit."""
+    lease._client = lease._client.within(REMOVAL_WAIT_S)
+    await lease._revoke(repeatable=True)
 
 
 def is_temporary(error: EtcdError) -> bool:
