@@ -70,6 +70,7 @@ class _Resource:
     """Hooks for entering and leaving a `with` block. One override serves both `with` and `async with`."""
 
     __slots__ = ()
+    _must_be_released = True
 
     async def _enter(self) -> None:
         """Start the block."""
@@ -82,7 +83,7 @@ class _Resource:
         try:
             await self._exit(error)
         except EtcdError as failure:
-            if error is None:
+            if error is None and self._must_be_released:
                 raise
             # A second exception would replace the block's own. A loop that retries after an EtcdError would
             # then swallow a cancellation or an exit, and the program could not be stopped during an outage.

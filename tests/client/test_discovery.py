@@ -2,7 +2,7 @@
 
 import pytest
 
-from etcdpy.client import AsyncClient, Client, Instance, prefix
+from etcdpy.client import AsyncClient, AuthFailed, Client, Instance, prefix
 from etcdpy.client.recipes import discovery
 from etcdpy.client.view import session as view_session
 from tests.support.waiting import eventually
@@ -75,6 +75,35 @@ def test_two_registrations_of_one_address_do_not_fight(client):
         second.close()
         eventually(lambda: client.get("web/a:1").kv.lease != kv.lease)
     assert client.get("web/a:1").kv is None
+
+
+@pytest.mark.land
+@pytest.mark.parametrize("leaving", [0, 1])
+def test_shared_address_stays_when_one_worker_exits(shared_server, connect_running, leaving):
+    client = connect_running(shared_server.endpoint, timeout=WAIT_S)
+    workers = [client.register("shared", "a:1", metadata=number) for number in range(2)]
+    eventually(lambda: len({kv.lease for kv in client.get(prefix("shared/"))}) == 2)
+    before = client.get("shared").header.revision
+    workers.pop(leaving).close()
+    assert client.get(prefix("shared/"), revision=before + 1).count == 1
+    workers[0].close()
+    assert client.get(prefix("shared/")).count == 0
+
+
+@pytest.mark.land
+def test_refused_write_is_one_problem_until_it_succeeds(shared_server, connect_running, monkeypatch, caplog):
+    async def refuse(*_):
+        raise AuthFailed("a wrong password")
+
+    monkeypatch.setattr(discovery, "PAUSE_MAX_S", 0.01)
+    client = connect_running(shared_server.endpoint, timeout=WAIT_S)
+    with client.register("refused", "a:1") as registration:
+        with monkeypatch.context() as patch:
+            patch.setattr(discovery, "write_registration", refuse)
+            client.delete(registration.key)
+            eventually(lambda: any("a wrong password" in problem.why for problem in client.problems()))
+        eventually(lambda: "works again" in caplog.text)
+        assert (registration.is_registered, client.problems(), len(caplog.messages)) == (True, [], 2)
 
 
 @pytest.mark.parametrize("kind", [Client, AsyncClient])

@@ -6,6 +6,8 @@ import contextlib
 import pytest
 
 from etcdpy.client import AsyncClient, Client, EtcdError
+from etcdpy.client.recipes import leader_task, waiting_line
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.land, pytest.mark.usefixtures("one_round")]
 
@@ -39,6 +41,27 @@ def test_an_exit_is_not_replaced(server, kind, caplog):
 def test_an_error_of_the_block_is_not_replaced(server):
     with pytest.raises(ZeroDivisionError):
         leave_in_outage(server, "lock", ZeroDivisionError())
+
+
+def test_a_service_exits_quietly_while_the_server_hangs(server, connect_running, monkeypatch, caplog):
+    """The client has no timeout, so only the limit for resigning and deregistering ends their requests."""
+    for module in (leader_task, waiting_line):
+        monkeypatch.setattr(module, "REMOVAL_WAIT_S", 0.05)
+    client = connect_running(server.endpoint, timeout=None)
+
+    def task(election, stop=None):
+        return asyncio.Event().wait() if stop is None else stop.wait()
+
+    with (
+        RESOURCES["registration"](client),
+        client.while_leader("job", task, ttl=TTL_S) as first,
+        client.while_leader("job", task, ttl=TTL_S) as second,
+    ):
+        eventually(lambda: first.is_leader or second.is_leader)
+        server.pause()
+    server.resume()
+    assert "Registration could not be released" in caplog.text
+    assert "Deadline Exceeded" in caplog.text
 
 
 @pytest.mark.release

@@ -6,7 +6,6 @@ Each instance of a service has the key `SERVICE/NAME`, attached to its lease. Th
 
 import contextlib
 import json
-import logging
 import os
 import time
 from dataclasses import dataclass
@@ -14,8 +13,9 @@ from typing import Any, Final, Self
 
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.arguments import checked_ttl
-from etcdpy.client.errors import Closed, EtcdError, LeaseNotFound
+from etcdpy.client.errors import EtcdError, LeaseNotFound, PermissionDenied
 from etcdpy.client.keys import Key, prefix
+from etcdpy.client.recipes.waiting_line import revoke_briefly
 from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, sync_or_async
 from etcdpy.client.transport.retry import PAUSE_MAX_S
 from etcdpy.client.view import AsyncView, BaseView, View
@@ -27,8 +27,6 @@ lazy from etcdpy.client.lease import BaseLease, LeaseCalls
 
 # Interval at which a registration checks its lease. A deletion of its key is detected immediately.
 LOOK_INTERVAL_S: Final = 1.0
-
-_log: Final = logging.getLogger("etcdpy.client")
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +105,8 @@ class BaseRegistration:
         key: the key of this instance.
     """
 
+    _must_be_released = False
+
     def __init__(
         self, client: LeaseCalls, service: Key, address: str, metadata: object, name: Key | None, ttl: int
     ) -> None:
@@ -120,6 +120,8 @@ class BaseRegistration:
         self._lease: BaseLease | None = None
         self._written_with = 0
         """The lease with which the key was last written."""
+        self._has_spare_key = False
+        self._problem = client._caller.problems.reporter(f"the registration of {self.key!r}")
         self._unseen_revision = 0
         """The revision of our last write. The key may appear missing until the follower reaches it."""
         self._follower = Follower(client._caller, self.key, None, is_async=isinstance(self, AsyncMixin))
@@ -135,12 +137,9 @@ class BaseRegistration:
         """Remove the address immediately. In a forked child, the parent's registration is left in place.
 
         Raises:
-            EtcdError: the cluster could not be reached. The address then disappears within its TTL.
+            EtcdError: the cluster could not be reached in 2 s. The address then disappears within its TTL.
         """
-        await self._close()
-
-    async def _exit(self, error: BaseException | None) -> None:
-        await self._close()
+        await self._exit(None)
 
     async def _open(self) -> Self:
         caller = self._client._caller
@@ -152,33 +151,47 @@ class BaseRegistration:
             caller.transport.run_in_background(self._keep_registered(changes), "registration")
         except BaseException:
             with contextlib.suppress(EtcdError):  # the first error is the one to report
-                await self._close()
+                await self._exit(None)
             raise
         return self
 
-    async def _close(self) -> None:
+    async def _exit(self, error: BaseException | None) -> None:
         self._follower.close()
+        self._problem.close()
         if self._lease is not None and self._pid == os.getpid() and not self._client._caller.is_closed:
-            await self._lease._revoke()
+            await revoke_briefly(self._lease)
 
     async def _keep_registered(self, changes: BaseChanges[bytes]) -> None:
-        is_failing = False
-        while not self._follower.has_ended:
+        failure = ""
+        while not (self._follower.has_ended or self._client._caller.is_closed):
             try:
                 if self._needs_write():
+                    self._problem.report(failure or "its key or its lease is lost")
                     await self._write()
-                    _log.warning("%r was lost, and is registered again", self.key)
-                is_failing = False
+                await self._write_spare_key()
+                self._problem.resolve()
+                failure = ""
                 with contextlib.suppress(TimeoutError):
                     await changes._next(LOOK_INTERVAL_S)
-            except Closed:
-                return
             # OSError means an unusable TLS file, and RuntimeError means that no thread can be started.
             except (EtcdError, OSError, RuntimeError) as error:
-                if not is_failing and not self._follower.has_ended:
-                    _log.warning("%r is lost, and cannot be registered again yet: %s", self.key, error)
-                is_failing = True
-                await self._client._caller.transport.sleep(PAUSE_MAX_S)
+                if not self._follower.has_ended:
+                    self._problem.report(failure := f"it cannot be written: {error}")
+                    await self._client._caller.transport.sleep(PAUSE_MAX_S)
+        if self._client._caller.term is not None and not self._follower.is_closed_by_user:
+            with contextlib.suppress(EtcdError):  # the key then expires
+                await self._exit(None)
+
+    async def _write_spare_key(self) -> None:
+        """Write a second key if another process has taken ours with the same address, and may exit first."""
+        kv = self._follower.snapshot.kv(self.key)
+        lease = self._written_with
+        if self._has_spare_key or kv is None or kv.lease == lease or kv.mod_revision < self._unseen_revision:
+            return
+        with contextlib.suppress(ValueError, PermissionDenied):  # an invalid value, or a right to one key
+            if decode_instance(kv.value).address == decode_instance(self._value).address:
+                await write_registration(self._client, b"%s/%x" % (self.key, lease), self._value, lease)
+        self._has_spare_key = True
 
     def _needs_write(self) -> bool:
         lease = self._lease
@@ -220,6 +233,7 @@ class BaseRegistration:
             client._lease_stream.mark_gone(lease.id)
             raise
         self._written_with = lease.id
+        self._has_spare_key = False
         return revision
 
 
