@@ -157,7 +157,6 @@ async def write_keys(client: Calls, pairs: Iterable[tuple[Key, Key]], lease: int
     """Put the pairs, or delete their keys if `lease` is None. Raises BulkWriteError."""
     given = {as_bytes(key): (key, as_bytes(value)) for key, value in pairs}
     keys = checked_keys(given)
-    values = [value for _, value in given.values()]
     results: list[BulkResult] = []
 
     async def send(batch: range) -> None:
@@ -169,7 +168,7 @@ async def write_keys(client: Calls, pairs: Iterable[tuple[Key, Key]], lease: int
             else:
                 put = request.success.add().request_put
                 put.key = keys[index]
-                put.value = values[index]
+                put.value = given[keys[index]][1]
                 put.lease = lease
         if lease is not None and len(batch) == 1:  # the largest value does not fit into a transaction
             header = (await client._send(rpcs.PUT, request.success[0].request_put)).header
@@ -179,7 +178,7 @@ async def write_keys(client: Calls, pairs: Iterable[tuple[Key, Key]], lease: int
         deleted = (part.response_delete_range.deleted for part in done.responses)
         results.append(BulkResult(done.header.revision, sum(deleted) if lease is None else len(batch)))
 
-    sizes = [len(key) + len(value) for key, value in zip(keys, values, strict=True)]
+    sizes = [len(key) + len(value) for key, (_, value) in given.items()]
     batches = Batches(client, sizes, send)
     await batches.run()
     if batches.failed:

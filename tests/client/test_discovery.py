@@ -95,7 +95,7 @@ def test_refused_write_is_one_problem_until_it_succeeds(shared_server, connect_r
     async def refuse(*_):
         raise AuthFailed("a wrong password")
 
-    monkeypatch.setattr(discovery, "PAUSE_MAX_S", 0.01)
+    monkeypatch.setattr(discovery, "REFUSAL_PAUSE_S_MAX", 0.01)
     client = connect_running(shared_server.endpoint, timeout=WAIT_S)
     with client.register("refused", "a:1") as registration:
         with monkeypatch.context() as patch:

@@ -75,6 +75,8 @@ def test_waits_end_when_the_task_must_stop(lead, admin, how):
     unread = own.watch("orders")
     admin.put("orders", "unread")
     eventually(lambda: unread._state.batches)
+    own.view("orders", decode=int)
+    assert any("orders" in problem.what for problem in own.problems())
     own.register("primary", "a:1", ttl=600)
     lease = unwrapped(own.lease(600))
     waits = [
@@ -93,6 +95,7 @@ def test_waits_end_when_the_task_must_stop(lead, admin, how):
     for wait in (unread.next_batch, lambda: own.watch("new"), own.lock("free").acquire):
         with pytest.raises(Closed, match="must stop"):
             wait()
+    assert not any("orders" in problem.what for problem in own.problems())
     eventually(lambda: not admin.get(prefix("jobs.queue/line/")) and not admin.get(prefix("primary/")))
 
 

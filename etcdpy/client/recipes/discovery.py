@@ -13,11 +13,11 @@ from typing import Any, Final, Self
 
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.arguments import checked_ttl
-from etcdpy.client.errors import EtcdError, LeaseNotFound, PermissionDenied
+from etcdpy.client.errors import AuthFailed, EtcdError, LeaseNotFound, PermissionDenied
 from etcdpy.client.keys import Key, prefix
 from etcdpy.client.recipes.waiting_line import revoke_briefly
 from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, sync_or_async
-from etcdpy.client.transport.retry import PAUSE_MAX_S
+from etcdpy.client.transport.retry import PAUSE_MAX_S, REFUSAL_PAUSE_S_MAX
 from etcdpy.client.view import AsyncView, BaseView, View
 from etcdpy.client.view.arguments import checked_name
 from etcdpy.client.view.changes import BaseChanges
@@ -177,7 +177,8 @@ class BaseRegistration:
             except (EtcdError, OSError, RuntimeError) as error:
                 if not self._follower.has_ended:
                     self._problem.report(failure := f"it cannot be written: {error}")
-                    await self._client._caller.transport.sleep(PAUSE_MAX_S)
+                    pause_s = REFUSAL_PAUSE_S_MAX if isinstance(error, AuthFailed) else PAUSE_MAX_S
+                    await self._client._caller.transport.sleep(pause_s)
         if self._client._caller.term is not None and not self._follower.is_closed_by_user:
             with contextlib.suppress(EtcdError):  # the key then expires
                 await self._exit(None)

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, Self
 
 from etcdpy.client import op, rpcs
 from etcdpy.client.arguments import checked_timeout, checked_ttl
-from etcdpy.client.errors import Closed, EtcdError, NotHeld
+from etcdpy.client.errors import AuthFailed, Closed, EtcdError, NotHeld
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.recipes.waiting_line import REMOVAL_WAIT_S, Claim, LineCalls
 from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, sync_or_async
@@ -23,7 +23,7 @@ lazy from etcdpy.client.recipes.election import BaseElection
 # The pause before the next campaign. It doubles while the task keeps failing, up to `PAUSE_S_MAX`.
 CAMPAIGN_PAUSE_S: Final = 1.0
 PAUSE_S_MAX: Final = 30.0
-# How long a campaign must last to end earlier problems, and how long a task may take to stop.
+# How long a campaign must last to end its problems, a task may take to stop, and a failed login pauses.
 SETTLE_S: Final = 5.0
 
 
@@ -71,7 +71,7 @@ class BaseLeaderTask(ABC):
 
     @sync_or_async
     async def wait(self, timeout: float | None = None) -> bool:
-        """Wait until this object or its client is closed. A task's return closes it. False on timeout."""
+        """Wait until the task returns, and then resign. A `close` also ends the wait. False on timeout."""
         await self._changed.wait_for(lambda: self._has_returned or self._is_over(), checked_timeout(timeout))
         if self._has_returned:
             await self._exit(None)
@@ -116,7 +116,7 @@ class BaseLeaderTask(ABC):
                     await self._run_term()
                     self._pause_s = min(2 * self._pause_s, PAUSE_S_MAX)
                 except Exception as error:  # noqa: BLE001 - also an unusable TLS file, or too many threads
-                    self._pause_s = CAMPAIGN_PAUSE_S
+                    self._pause_s = SETTLE_S if isinstance(error, AuthFailed) else CAMPAIGN_PAUSE_S
                     if self._is_wanted():
                         self._campaign_problem.report(f"it has lost its place or cannot get one: {error}")
                 self._stop_task()
