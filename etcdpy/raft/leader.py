@@ -222,6 +222,7 @@ def maybe_send_snapshot(core: Core, to: int, progress: Progress) -> bool:
 def _handle_append_response(core: Core, message: Message) -> None:
     progress = core.tracker.progress_by_id[message.from_]  # `RawNode.step` has dropped unknown senders
     progress.is_active = True
+    progress.silent_ticks = 0
     if message.reject:
         _handle_rejection(core, message, progress)
     elif message.index > core.log.last_index:
@@ -289,6 +290,9 @@ def tick(core: Core) -> None:
     core.heartbeat_elapsed += 1
     core.election_elapsed += 1
     core.transfer_elapsed += 1
+    for id_, progress in core.tracker.progress_by_id.items():
+        if id_ != core.id:
+            progress.silent_ticks += 1
     if core.transfer_elapsed >= core.config.election_ticks:
         core.transferee = 0  # abort a transfer after one election timeout, and accept proposals again
     if core.election_elapsed >= core.config.election_ticks:
@@ -330,6 +334,7 @@ def broadcast_heartbeat(core: Core) -> None:
 def _handle_heartbeat_response(core: Core, message: Message) -> None:
     progress = core.tracker.progress_by_id[message.from_]  # `RawNode.step` has dropped unknown senders
     progress.is_active = True
+    progress.silent_ticks = 0
     progress.is_flow_paused = False
     # If the follower responds but lacks entries, an append may have been lost, so resend it. A follower in
     # the probe state gets an empty append, whose response moves it to the replicate state.

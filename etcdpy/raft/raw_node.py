@@ -50,6 +50,7 @@ class FollowerStatus:
     state: ProgressState
     is_learner: bool
     is_active: bool
+    silent_ticks: int
     is_paused: bool
     pending_snapshot: int
     inflight_messages: int
@@ -509,6 +510,7 @@ class RawNode:
                     state=progress.state,
                     is_learner=id_ in tracker.learners,
                     is_active=progress.is_active,
+                    silent_ticks=progress.silent_ticks,
                     is_paused=progress.is_paused,
                     pending_snapshot=progress.pending_snapshot,
                     inflight_messages=len(progress.inflights),

@@ -121,6 +121,7 @@ class Progress:
         "next",
         "pending_snapshot",
         "sent_commit",
+        "silent_ticks",
         "state",
     )
 
@@ -131,6 +132,7 @@ class Progress:
         self.state = ProgressState.PROBE
         self.inflights = inflights
         self.is_active = is_active  # has sent a message since the last CheckQuorum round
+        self.silent_ticks = 0  # since its last response, or since the term began
         self.is_flow_paused = False  # probe: an append is in flight; replicate: the window is full
         self.pending_snapshot = 0
         self.sent_commit = 0
@@ -145,6 +147,7 @@ class Progress:
         self.match = 0
         self.next = last_index + 1
         self.is_active = False
+        self.silent_ticks = 0
         self.sent_commit = 0
         self.echoed_round = 0
         self._enter(ProgressState.PROBE)

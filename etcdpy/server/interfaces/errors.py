@@ -196,7 +196,7 @@ class MemberBadUrls(ServerError):
 
 
 class LearnerNotReady(ServerError):
-    """A learner cannot be promoted, because it is behind the leader."""
+    """A learner cannot be promoted, because it is behind the leader or does not respond to it."""
 
 
 class WrongDowngradeVersionFormat(ServerError):

@@ -196,6 +196,9 @@ class Reconfiguration:
         leader_match = self._member.node.last_index if leader is None else leader.match
         if member_id not in progress or progress[member_id].match < leader_match * READY_SHARE:
             raise LearnerNotReady
+        # A learner that is cut off keeps its share of a long log. As a voter, it could cost the quorum.
+        if progress[member_id].silent_ticks >= self._member.config.election_ticks:
+            raise LearnerNotReady
         if self._strict and not membership.can_promote():
             raise MemberNotEnoughStarted
         context = encode_context(ChangeContext(MemberRecord(member_id, ()), is_promote=True))

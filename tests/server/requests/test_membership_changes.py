@@ -6,7 +6,7 @@ from unittest.mock import MagicMock, Mock, patch
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.raft.messages import MessageType
+from etcdpy.raft.messages import Message, MessageType
 from etcdpy.server.interfaces.errors import (
     BadLeaderTransferee,
     LearnerNotReady,
@@ -22,7 +22,7 @@ from etcdpy.state.cluster.member import MemberRecord
 from etcdpy.state.cluster.membership import Membership, PeerUrlExists, TooManyLearners
 from etcdpy.state.cluster.v2_format import ClusterState
 from etcdpy.state.mvcc.errors import Finding
-from tests.server.three_members import ThreeMembers
+from tests.server.three_members import TICK_S, ThreeMembers
 
 NOW = 100.0
 CONNECTED_SINCE = {"up": 1.0, "new": NOW - CONNECTED_S / 2}
@@ -43,8 +43,9 @@ def refusal(
     }
     member = Mock(member_id=1, clock=lambda: NOW, confirm_read=lambda done: done(read_error))
     member.config.strict_reconfig_check = strict
+    member.config.election_ticks = 10
     member.metrics.failed_promotions = {}
-    member.node.status().progress_by_id = {1: Mock(match=100), LEARNER: Mock(match=match, next=101)}
+    member.node.status().progress_by_id = {1: Mock(match=100), LEARNER: Mock(match=match, silent_ticks=0)}
     member.state.membership = Membership(MagicMock(get=lambda *_: None), learners_max=2)
     member.state.membership.replace(ClusterState(records))
     connections = Mock(active_since=lambda id_: CONNECTED_SINCE.get(states.get(id_)))
@@ -131,6 +132,35 @@ def test_a_refused_learner_stays_out_of_the_log_also_through_a_lagging_member() 
     change(leader, pb.MemberRemoveRequest(ID=added.ID))
     assert lagging.member.state.membership.learners
     assert add(lagging, 2).error is None
+
+
+@pytest.mark.patches
+def test_a_learner_is_promoted_only_while_the_leader_receives_its_responses() -> None:
+    cluster = ThreeMembers(strict_reconfig_check=False)
+    leader = cluster.elect()
+
+    def change(request: Any) -> Any:
+        results: list[Any] = []
+        leader.api.change_members(request, results.append)
+        cluster.run_until(lambda: bool(results))
+        return results[0]
+
+    def respond(kind: MessageType) -> None:
+        node = leader.node
+        cluster.deliver(
+            Message(kind, to=leader.member.member_id, from_=learner, term=node.term, index=node.last_index)
+        )
+
+    cluster.run_for(5)  # until the members have published themselves and the version
+    learner = change(ADD_LEARNER).response.member.ID
+    respond(MessageType.APP_RESP)
+    cluster.run_for(leader.member.config.election_timeout_ms / 1000 + TICK_S)
+    assert leader.node.status().progress_by_id[learner].match == leader.node.last_index
+    assert isinstance(change(pb.MemberPromoteRequest(ID=learner)).error, LearnerNotReady)
+
+    respond(MessageType.HEARTBEAT_RESP)  # an idle cluster has no other responses
+    cluster.run_for(leader.member.config.election_timeout_ms / 2000)
+    assert change(pb.MemberPromoteRequest(ID=learner)).error is None
 
 
 @pytest.mark.patches
