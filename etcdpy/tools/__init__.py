@@ -6,6 +6,7 @@ It uses only etcd's API, so it also works with etcd. The parts, from the top:
     access              the users, roles and permissions of `auth dump` and `auth apply`
     rollback, transfer  fill the plans of `rollback --revert`, and of `cp` and `mv`
     lost_writes         finds the writes that a failover has dropped; only this part needs a cluster of etcdpy
+    switchover          changes which members vote
     files               reads and writes the files of `apply` and `dump`
     kube                decodes the objects of Kubernetes, and decides which deleted ones to create again
     changes             a plan of writes, and the transactions that carry it out

@@ -26,6 +26,11 @@ class ClusterClient(Protocol):
         """Timeout in seconds for long RPCs; None unless the user has set one."""
 
     def try_call[Request: Message, Response: Message](
-        self, rpc: UnaryRpc[Request, Response], request: Request, *, timeout: float | None = None
+        self,
+        rpc: UnaryRpc[Request, Response],
+        request: Request,
+        *,
+        timeout: float | None = None,
+        endpoint: str | None = None,
     ) -> Response:
         """Call a unary RPC, by default with `command_timeout`. Raises EtcdError."""

@@ -16,6 +16,7 @@ alarm, check, snapshot  the commands of the same names
 usage, top, doctor      etcdpy's reports; `usage_text` and `doctor_text` format two of them
 backup, rollback/       etcdpy's `backup now` and `rollback`
 lost_writes             etcdpy's `lost-writes`
+switchover              etcdpy's `switchover`
 files/, listing         etcdpy's `dump` and `apply`; `ls`
 access/                 etcdpy's `auth dump` and `auth apply`
 changes/                previews and reports the changes of `rollback`, `apply`, `cp` and `mv`

@@ -32,6 +32,7 @@ lazy from etcdpy.commands.ctl import (
     main,
     mirror,
     snapshot,
+    switchover,
     top,
     txn,
     usage,
@@ -351,6 +352,15 @@ BACKUP: Final = Command(
     title=MAINTENANCE,
     is_addition=True,
 )
+SWITCHOVER: Final = _command(
+    "switchover <name>...",
+    "Makes exactly the named members the voters",
+    lambda: switchover.switchover,
+    flags.SWITCHOVER,
+    long=help_texts.SWITCHOVER,
+    title=MAINTENANCE,
+    is_addition=True,
+)
 HISTORY: Final = _command(
     "history <key> [--prefix]",
     "Lists the changes of a key or prefix, and who made them",
@@ -545,6 +555,7 @@ ROOT: Final = Command(
         USAGE,
         TOP,
         BACKUP,
+        SWITCHOVER,
         ENDPOINT,
         _command(
             "move-leader <transferee-member-id>",

@@ -331,6 +331,12 @@ AUTH_APPLY: Final = (
     ANY_PREFIX,
     *_PREVIEW,
 )
+SWITCHOVER: Final = (
+    Flag("client-wait", Seconds(65), "Keep old voters this long, for clients with AutoSyncInterval"),
+    Flag("timeout", Seconds(60), "Give up if a member or a step takes longer than this"),
+    Flag("remove-unreachable", False, "Remove old voters that are down or cut off, for good"),
+    *_PREVIEW,
+)
 FIND: Final = (
     Flag("values", False, "Search the values instead of the keys"),
     Flag("ignore-case", False, "Ignore the difference between upper and lower case", short="i"),

@@ -107,6 +107,12 @@ DOCTOR_EXAMPLES: Final = f"""  # Examine the cluster of the member at 127.0.0.1:
   # Also compare the data of the members, and print JSON
   {NAME} --endpoints=https://10.0.0.1:2379 --cacert=ca.crt --user=root doctor --hash -w json"""
 
+SWITCHOVER: Final = """Makes exactly the named members the voters, to move a cluster to other hosts.
+
+It prints its plan and asks. It promotes the named members, moves the leadership, and turns the other voters
+into read replicas. A voter without --learner-serves-clients and --join is removed for good instead.
+Run the same command again after an interruption, or name the old voters to go back."""
+
 HISTORY: Final = """Lists the changes of a key, or of all keys with a prefix, newest first.
 
 The cluster has the changes since its last compaction. With --from-backup, the command replays the backup
