@@ -93,11 +93,12 @@ class _Report:
             "problems": [f"{member.name} {member.problem}" for member in run.members if member.problem],
         }
         if self._is_json:
-            steps = [{"action": step.action, "member": step.member.name} for step in self._plan]
+            steps = [
+                {"action": step.action, "member": step.member.name, "text": self._describe(step)}
+                for step in self._plan
+            ]
             result = {"status": status, **cluster_fields(self._client), "error": error, "steps": steps}
             write(json_text(result | found) + "\n", may_exit=False)
         elif status == "done":
-            lines = [
-                f"{kind.title()}: {printable(', '.join(found[kind]))}\n" for kind in found if found[kind]
-            ]
-            write("".join(lines), may_exit=False)
+            for kind in filter(found.get, found):
+                write(f"{kind.title()}: {printable(', '.join(found[kind]))}\n", may_exit=False)

@@ -17,6 +17,7 @@ from etcdpy.tools.switchover.plan import Member, Step
 lazy from etcdpy.tools.client import ClusterClient
 
 DEMOTE: Final = rpcs.UnaryRpc("/etcdpy.Replica/BecomeReplica", BecomeReplicaRequest, BecomeReplicaResponse)
+DEMOTE_S: Final = 25.0  # the member first tries its --join URLs, some of which may be silent
 POLL_S: Final = 0.1
 
 
@@ -27,7 +28,7 @@ class Cluster:
         self._client = client
         self._call = client.try_call
         self._names = names
-        self._obstacles: dict[int, str] = {}
+        self._demotable: set[int] = set()
         self._limits: dict[int, int | None] = {}
 
     def look(self) -> list[Member]:
@@ -89,19 +90,20 @@ class Cluster:
                 dialer = Access(self._client.settings).dialer(member.url)
                 flags = parse_metrics(dialer.get("/metrics", self._client.command_timeout).text).flags
                 self._limits[member.id] = int(flags["max-learners"])
-        if not (member.is_learner or member.name in self._names or member.id in self._obstacles):
+        obstacle = ""
+        if not (member.is_learner or member.name in self._names or member.id in self._demotable):
             try:
-                self._call(
-                    DEMOTE, BecomeReplicaRequest(member_id=member.id, dry_run=True), endpoint=member.url
-                )
-                self._obstacles[member.id] = ""
+                self._demote(member, dry_run=True)
+                self._demotable.add(member.id)
             except Unimplemented:
-                self._obstacles[member.id] = "it runs etcd or an earlier etcdpy"
+                obstacle = "it runs etcd or an earlier etcdpy"
             except FailedPrecondition as error:
-                self._obstacles[member.id] = error.text.removeprefix("etcdserver: ")
-        return member._replace(
-            obstacle=self._obstacles.get(member.id, ""), learners_max=self._limits[member.id]
-        )
+                obstacle = error.text.removeprefix("etcdserver: ").removeprefix(f"{member.name} ")
+        return member._replace(obstacle=obstacle, learners_max=self._limits[member.id])
+
+    def _demote(self, member: Member, *, dry_run: bool) -> None:
+        request = BecomeReplicaRequest(member_id=member.id, dry_run=dry_run)
+        self._call(DEMOTE, request, timeout=DEMOTE_S + self._client.command_timeout, endpoint=member.url)
 
     def change(self, step: Step) -> None:
         """Send a change. `look` has made the leader the current endpoint."""
@@ -112,4 +114,4 @@ class Cluster:
         elif step.action == "remove":
             self._call(rpcs.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=step.member.id))
         else:
-            self._call(DEMOTE, BecomeReplicaRequest(member_id=step.member.id), endpoint=step.member.url)
+            self._demote(step.member, dry_run=False)

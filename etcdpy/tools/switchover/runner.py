@@ -10,6 +10,7 @@ from etcdpy.tools.switchover.plan import Goal, Member, Refusal, Step, plan_switc
 lazy from etcdpy.tools.switchover.cluster import Cluster
 
 PAUSE_S: Final = 0.5
+_REMOVALS: Final = ("demote", "remove")
 
 
 @dataclass(slots=True)
@@ -23,13 +24,13 @@ class Switchover:
     report: Callable[[Step | Exception], None]  # receives each step as it begins, and each reason to wait
     members: list[Member] = field(default_factory=list)
     steps: list[Step] = field(default_factory=list)
-    _confirmed: set[tuple[str, int]] = field(default_factory=set)
+    _confirmed: dict[int, str] = field(default_factory=dict)
     _waiting_since: float | None = None
 
     def prepare(self) -> None:
         """Wait until the first step is possible. `run` removes only the voters that `steps` names then."""
         self._retry(self._plan, EtcdError)
-        self._confirmed = {(step.action, step.member.id) for step in self.steps}
+        self._confirmed = {member.id: action for action, member in self.steps if action in _REMOVALS}
 
     def run(self) -> None:
         """Take steps until none is left."""
@@ -48,7 +49,7 @@ class Switchover:
         if not self.steps:
             return
         action, member = step = self.steps[0]
-        if action in ("demote", "remove") and (action, member.id) not in self._confirmed:
+        if action in _REMOVALS and self._confirmed.get(member.id) not in (action, "remove"):
             raise Refusal(f"{member.name} {member.problem or 'has changed since the plan was shown'}")
         if action == "await-clients":
             if self._waiting_since is None:

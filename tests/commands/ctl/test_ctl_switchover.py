@@ -119,5 +119,5 @@ def test_a_cluster_of_etcd_moves_to_another_host(tmp_path, release):
         new = cluster.new_member("new", kind)
         cluster.join(new, learner=True)
         result = result_of(f"{new.url},{old.url}", "new", "--yes")
-        assert {"action": "remove", "member": old.name} in result["steps"]
+        assert result["steps"][-1]["text"] == f"Remove {old.name} for good: it runs etcd or an earlier etcdpy"
         assert (result["status"], result["voters"], result["replicas"]) == ("done", ["new"], [])
