@@ -215,7 +215,7 @@ def test_the_wait_for_clients_starts_again_after_a_cut_link():
 def test_an_old_voter_that_does_not_return_is_named():
     model = Model(FIRST, SECOND)
     model.on_call = lambda: model.joining.pop("m2", None)
-    with pytest.raises(EtcdError, match=r"^m2 is not in the member list"):
+    with pytest.raises(EtcdError, match=r"^m2 has not joined$"):
         model.switch(SECOND)
     assert (model.voters, model.learners()) == (set(SECOND), {"m1", "m3"})
 

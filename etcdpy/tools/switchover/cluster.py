@@ -28,7 +28,7 @@ class Cluster:
         self._client = client
         self._call = client.try_call
         self._names = names
-        self._demotable: set[int] = set()
+        self._obstacles: dict[int, str] = {}
         self._limits: dict[int, int | None] = {}
 
     def look(self) -> list[Member]:
@@ -90,15 +90,17 @@ class Cluster:
                 dialer = Access(self._client.settings).dialer(member.url)
                 flags = parse_metrics(dialer.get("/metrics", self._client.command_timeout).text).flags
                 self._limits[member.id] = int(flags["max-learners"])
-        obstacle = ""
-        if not (member.is_learner or member.name in self._names or member.id in self._demotable):
+        if not (member.is_learner or member.name in self._names or member.id in self._obstacles):
             try:
                 self._demote(member, dry_run=True)
-                self._demotable.add(member.id)
+                self._obstacles[member.id] = ""
             except Unimplemented:
-                obstacle = "it runs etcd or an earlier etcdpy"
+                self._obstacles[member.id] = "it runs etcd or an earlier etcdpy"
             except FailedPrecondition as error:
-                obstacle = error.text.removeprefix("etcdserver: ").removeprefix(f"{member.name} ")
+                if "with --learner-serves-clients" not in error.text:
+                    raise  # it is meant to be a replica, and its trouble may pass or be repaired
+                self._obstacles[member.id] = error.text.rpartition(": ")[2]
+        obstacle = self._obstacles.get(member.id, "")
         return member._replace(obstacle=obstacle, learners_max=self._limits[member.id])
 
     def _demote(self, member: Member, *, dry_run: bool) -> None:

@@ -43,8 +43,8 @@ def plan_switchover(members: Sequence[Member], goal: Goal) -> list[Step]:
     listed = {member.name: member for member in members}
     if len(listed) < len(members):
         raise Refusal("several members have the same name; give each its own --name")
-    absent = Member(0, "", problem=f"is not in the member list ({', '.join(listed)})", is_joining=True)
-    new = [listed.get(name) or absent._replace(name=name) for name in goal.names]
+    absent = f"is not in the member list ({', '.join(listed)})"
+    new = [listed.get(name) or Member(0, name, problem=absent, is_joining=True) for name in goal.names]
     old = [member for member in members if not member.is_learner and member not in new]
     old.sort(key=lambda member: not member.problem)  # while a voter is down, the quorum may need all others
     for member in members:
@@ -74,7 +74,7 @@ def plan_switchover(members: Sequence[Member], goal: Goal) -> list[Step]:
         # once, unless it is the only one that clients know.
         early = int(len(old) == len(new) > 1)
         removals.insert(early, Step("await-clients", old[early]))
-    awaited = [listed.get(name) or absent._replace(name=name) for name in sorted(goal.demoted)]
+    awaited = [listed.get(name) or Member(0, name, problem="has not joined") for name in sorted(goal.demoted)]
     awaited += [member for member in replicas if member.is_joining and member not in awaited]
     late = returning + [member for member in awaited if member.problem and member.is_learner]
     return [*steps, *removals, *(Step("await-replica", member) for member in late)]

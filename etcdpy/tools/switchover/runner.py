@@ -10,7 +10,6 @@ from etcdpy.tools.switchover.plan import Goal, Member, Refusal, Step, plan_switc
 lazy from etcdpy.tools.switchover.cluster import Cluster
 
 PAUSE_S: Final = 0.5
-_REMOVALS: Final = ("demote", "remove")
 
 
 @dataclass(slots=True)
@@ -24,13 +23,13 @@ class Switchover:
     report: Callable[[Step | Exception], None]  # receives each step as it begins, and each reason to wait
     members: list[Member] = field(default_factory=list)
     steps: list[Step] = field(default_factory=list)
-    _confirmed: dict[int, str] = field(default_factory=dict)
+    _confirmed: set[tuple[str, int]] = field(default_factory=set)
     _waiting_since: float | None = None
 
     def prepare(self) -> None:
         """Wait until the first step is possible. `run` removes only the voters that `steps` names then."""
         self._retry(self._plan, EtcdError)
-        self._confirmed = {member.id: action for action, member in self.steps if action in _REMOVALS}
+        self._confirmed = {(step.action, step.member.id) for step in self.steps}
 
     def run(self) -> None:
         """Take steps until none is left."""
@@ -49,7 +48,7 @@ class Switchover:
         if not self.steps:
             return
         action, member = step = self.steps[0]
-        if action in _REMOVALS and self._confirmed.get(member.id) not in (action, "remove"):
+        if action in ("demote", "remove") and (action, member.id) not in self._confirmed:
             raise Refusal(f"{member.name} {member.problem or 'has changed since the plan was shown'}")
         if action == "await-clients":
             if self._waiting_since is None:
@@ -69,13 +68,16 @@ class Switchover:
         self.cluster.change(step)
 
     def _retry(self, attempt: Callable[[], None], *passing: type[Exception]) -> None:
-        deadline = time.monotonic() + self.timeout_s
+        began_at: dict[
+            int, float
+        ] = {}  # by the number of steps left, so each joining member gets the timeout
         while True:
             try:
                 return attempt()
             except passing as error:
                 is_denied = isinstance(error, InvalidArgument | PermissionDenied | Unauthenticated)
-                if is_denied or time.monotonic() >= deadline:
+                now = time.monotonic()
+                if is_denied or now >= began_at.setdefault(len(self.steps), now) + self.timeout_s:
                     raise
                 self._waiting_since = (
                     None  # clients that are cut off learn nothing, so start their time again

@@ -90,14 +90,22 @@ def test_nothing_changes_without_a_confirmation_or_with_a_wrong_member(tmp_path)
             assert refused["error"].startswith(f"{other.name} does not answer")
             assert refused["voters"] == [voter.name]
 
+        # A voter with a replica's flags is not removed for good just because it could not join again now.
+        cluster.stop_member(voter)
+        cluster.run(voter, *REPLICA, cluster.join(other))
+        cluster.ready(voter)
+        stuck = result_of(voter.url, replica.name, "--yes", "--timeout=10s")
+        assert (stuck["status"], stuck["steps"]) == ("refused", [])
+        assert "cannot become a read replica" in stuck["error"]
+
 
 @pytest.mark.release
 def test_a_killed_switchover_is_finished_and_reversed_with_tls_and_a_login(tmp_path):
-    with Members(tmp_path, 6, is_secure=True) as cluster:
-        first, second = start_sites(cluster, 3, *cluster.credentials)
+    with Members(tmp_path, 4, is_secure=True) as cluster:
+        first, second = start_sites(cluster, 2, *cluster.credentials)
         tls = cluster.connect(first[0]).settings.tls
         flags = (f"--cacert={tls.ca}", f"--cert={tls.cert}", f"--key={tls.key}", f"--user=root:{PASSWORD}")
-        endpoint = cluster.url(first[2])
+        endpoint = cluster.url(first[1])
         with cluster.under_writes():
             line = command(endpoint, *names(second), *flags, "--yes", "--client-wait=1h")
             with subprocess.Popen(line, env=clean_environment(), stderr=subprocess.PIPE, text=True) as killed:
