@@ -71,10 +71,8 @@ class Cluster:
             except (EtcdError, ValueError) as error:
                 is_joining = "refused" not in str(error)  # a member opens its port before it has the data
                 return member._replace(problem=f"does not answer at {member.url}", is_joining=is_joining)
-            if (status.header.cluster_id, status.header.member_id) != (
-                reference.header.cluster_id,
-                member.id,
-            ):
+            header = status.header
+            if header.member_id != member.id or header.cluster_id != reference.header.cluster_id:
                 return member._replace(problem=f"is not the member that answers at {member.url}")
             if status.raftAppliedIndex >= reference.raftIndex:
                 return member

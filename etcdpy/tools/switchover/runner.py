@@ -55,9 +55,8 @@ class Switchover:
                 self._waiting_since = time.monotonic()
                 self.report(step)
             time.sleep(min(PAUSE_S, self.client_wait_s))
-            self.goal = self.goal._replace(
-                has_waited=time.monotonic() >= self._waiting_since + self.client_wait_s
-            )
+            waited_s = time.monotonic() - self._waiting_since
+            self.goal = self.goal._replace(has_waited=waited_s >= self.client_wait_s)
             return
         self.report(step)
         self._waiting_since = None
@@ -68,9 +67,8 @@ class Switchover:
         self.cluster.change(step)
 
     def _retry(self, attempt: Callable[[], None], *passing: type[Exception]) -> None:
-        began_at: dict[
-            int, float
-        ] = {}  # by the number of steps left, so each joining member gets the timeout
+        # Members may join one after the other. So the timeout counts separately for each number of steps.
+        began_at: dict[int, float] = {}
         while True:
             try:
                 return attempt()
@@ -79,8 +77,7 @@ class Switchover:
                 now = time.monotonic()
                 if is_denied or now >= began_at.setdefault(len(self.steps), now) + self.timeout_s:
                     raise
-                self._waiting_since = (
-                    None  # clients that are cut off learn nothing, so start their time again
-                )
+                # Clients may have been unable to read the member list too, so their time starts again.
+                self._waiting_since = None
                 self.report(error)
             time.sleep(PAUSE_S)

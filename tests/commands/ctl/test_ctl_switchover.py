@@ -103,7 +103,7 @@ def test_nothing_changes_without_a_confirmation_or_with_a_wrong_member(tmp_path)
 def test_a_killed_switchover_is_finished_and_reversed_with_tls_and_a_login(tmp_path):
     with Members(tmp_path, 4, is_secure=True) as cluster:
         first, second = start_sites(cluster, 2, *cluster.credentials)
-        tls = cluster.connect(first[0]).settings.tls
+        tls = cluster._settings["tls"]
         flags = (f"--cacert={tls.ca}", f"--cert={tls.cert}", f"--key={tls.key}", f"--user=root:{PASSWORD}")
         endpoint = cluster.url(first[1])
         with cluster.under_writes():
