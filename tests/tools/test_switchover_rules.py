@@ -188,6 +188,14 @@ def test_a_refusal_changes_nothing(down, names, text):
     assert not model.changes
 
 
+def test_learners_that_have_no_name_yet_are_not_taken_for_replicas_that_stay():
+    unstarted = [
+        Member(number, f"{number:x}", problem="has not started", is_joining=True) for number in (8, 9)
+    ]
+    steps = plan_switchover([*Model(FIRST, []).look(), *unstarted], Goal(SECOND))
+    assert [step.action for step in steps[:3]] == ["await"] * 3
+
+
 def test_members_with_one_name_are_refused():
     with pytest.raises(Refusal, match="same name"):
         plan_switchover([Member(1, "m1", is_learner=False, is_leader=True), Member(2, "m1")], Goal(["m1"]))

@@ -55,8 +55,10 @@ def plan_switchover(members: Sequence[Member], goal: Goal) -> list[Step]:
     returning = [member for member in old if not (member.problem or member.obstacle)]
     replicas = [member for member in members if member.is_learner and member not in new]
     limit = min((member.learners_max for member in members if member.learners_max is not None), default=None)
-    if returning and limit is not None and len(returning + replicas) > limit:
-        raise Refusal(f"the old voters need --max-learners={len(returning + replicas)} on all members")
+    # A joining learner has no name at first, and may be one of the new voters.
+    places = len(returning) + sum(not member.is_joining for member in replicas)
+    if returning and limit is not None and places > limit:
+        raise Refusal(f"the old voters need --max-learners={places} on all members")
 
     steps = [Step("await", member) for member in new if member.problem]
     ready = [Step("promote", member) for member in new if member.is_learner and not member.problem]
