@@ -62,6 +62,7 @@ lazy from etcdpy.operations import root_user
 lazy from etcdpy.operations.audit.audit import Audit
 lazy from etcdpy.operations.backup.archiver.service import Backup
 lazy from etcdpy.operations.doctor.member_certificates import MemberCertificates
+lazy from etcdpy.operations.join.cluster_api import ClusterApi
 lazy from etcdpy.operations.join.joiner import promote
 lazy from etcdpy.operations.join.login_check import CHECK_INTERVAL_S, LoginCheck
 lazy from etcdpy.operations.join.lost_vote import forget_vote, wants_vote
@@ -437,7 +438,10 @@ class Server:
 
     async def _start_raft(self) -> None:
         self._startup.start_raft()
-        self._guard.start(self._listeners.refuse_clients)
+        archive = None if self.backup is None else self.backup.witness
+        self._guard.start(
+            self._listeners.refuse_clients, archive, lambda: ClusterApi(self.config, self._root_password)
+        )
         self._rejoining.start()
         await self._listeners.start_metrics()
         for url in self._listeners.metrics_urls:

@@ -30,6 +30,7 @@ class Timeline:
         start_index, start_term, start_revision: identify the entry after which its log begins.
         anchor: a request at or before that entry. It lets members recognise a timeline that is still empty.
         history_id: that of its cluster, or 0. Releases before 0.9.0 neither write nor read it.
+        replaced: the cluster id and the history id of each cluster that its recovery has replaced for good.
     """
 
     id: str
@@ -43,6 +44,7 @@ class Timeline:
     start_revision: int = 0
     anchor: Anchor | None = None
     history_id: int = 0
+    replaced: tuple[tuple[int, ...], ...] = ()
 
     @property
     def is_claim(self) -> bool:

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dataclasses import fields
 from typing import Any
 
-from etcdpy.operations.fencing.records import History, LogTail, MemberReport, Record
+from etcdpy.operations.fencing.records import History, LogTail, MemberReport, Record, SnapshotMark
 
 Fields = dict[str, Any]
 
@@ -49,6 +49,9 @@ def load_report(body: bytes) -> MemberReport:
             unread=None if values["unread"] is None else int(values["unread"]),
             outlived=frozenset(map(int, values.get("outlived", ()))),  # 0.10.0 lacks these two
             is_fenced=bool(values.get("is_fenced")),
+            is_learner=bool(values.get("is_learner")),  # 0.11.0 lacks these three
+            last_index=int(values.get("last_index", 0)),
+            tail=decode_tail(values["tail"]) if values.get("tail") else None,
         )
 
 
@@ -68,6 +71,10 @@ def decode_record(values: Fields) -> Record:
         archived={str(timeline): int(revision) for timeline, revision in values["archived"]},
         member_ids=frozenset(map(int, named["member_ids"])),
         only_reports=bool(values.get("only_reports")),
+        snapshots=tuple(
+            SnapshotMark(frozenset(map(int, ids)), int(index), int(revision))
+            for ids, index, revision in values.get("snapshots", ())
+        ),
     )
 
 

@@ -29,14 +29,15 @@ class Contacts:
 
     def __init__(self, member: Member) -> None:
         self._member = member
-        self._seen_at: dict[Contact, float] = {}
+        self._expires_at: dict[Contact, float] = {}
         self._logged_at: dict[tuple[int, bool, bool], float] = {}
 
-    def add(self, contact: Contact) -> None:
+    def add(self, contact: Contact, lasts_s: float = SILENCE_S) -> None:
         now = self._member.clock()
-        self._seen_at = {known: self._seen_at[known] for known in self._recent()} | {contact: now}
+        self._expires_at = {known: self._expires_at[known] for known in self._recent()}
+        self._expires_at[contact] = now + lasts_s
         is_split = self._is_split(contact)
-        counts = [known.unread for known in self._seen_at if known.cluster_id == contact.cluster_id]
+        counts = [known.unread for known in self._expires_at if known.cluster_id == contact.cluster_id]
         unread = max((count for count in counts if count is not None), default=None)
         kind = (contact.cluster_id, is_split, unread is None)
         self._logged_at = {known: at for known, at in self._logged_at.items() if now - at < REPEAT_LOG_S}
@@ -72,7 +73,7 @@ class Contacts:
 
     def _recent(self) -> list[Contact]:
         now = self._member.clock()
-        return [contact for contact, at in self._seen_at.items() if now - at <= SILENCE_S]
+        return [contact for contact, at in self._expires_at.items() if now <= at]
 
     def _is_split(self, contact: Contact) -> bool:
         return contact.has_leader and self._member.node.has_recent_leader

@@ -60,7 +60,8 @@ def write_notes(files: wal.Files, wal_dir: Path, cluster_id: int, notes: Notes) 
 
 def read_exemptions(wal_dir: Path) -> Exemptions:
     def decode(fields: codec.Fields) -> Exemptions:
-        return Exemptions(*(frozenset(map(int, fields[name])) for name in Exemptions._fields))
+        outlived, overruled = (frozenset(map(int, fields[name])) for name in ("outlived", "overruled"))
+        return Exemptions(outlived, overruled, bool(fields.get("is_overruling")))
 
     return _read(wal_dir / EXEMPTIONS_NAME, decode) or Exemptions()
 
@@ -68,7 +69,8 @@ def read_exemptions(wal_dir: Path) -> Exemptions:
 def write_exemptions(files: wal.Files, wal_dir: Path, exemptions: Exemptions) -> Path:
     """Store the exemptions durably. Raises OSError."""
     path = wal_dir / EXEMPTIONS_NAME
-    wal.replace_file(files, path, _encode({name: sorted(ids) for name, ids in exemptions._asdict().items()}))
+    fields = {name: codec.encode(value) for name, value in exemptions._asdict().items()}
+    wal.replace_file(files, path, _encode(fields))
     return path
 
 

@@ -3,11 +3,16 @@
 A member asks its peers for their reports before it campaigns or votes. Later, the responses on the peer port
 show which peers belong to a recovered cluster. It asks such a peer for the record if it has joined that
 cluster, and otherwise again and again, for as long as it dials that peer.
+
+A member has *a replica's flags* if it has `--learner-serves-clients` and `--join`, even as a voter. Its
+cluster spans sites, so it also consults the `witnesses` before it votes.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
+from functools import partial
 from typing import Final
 lazy from pathlib import Path
 
@@ -18,14 +23,17 @@ from etcdpy.operations.fencing import codec, files, rule
 from etcdpy.operations.fencing.contacts import Contact, Contacts
 from etcdpy.operations.fencing.first_start import TIMEOUT_S, check_premise, exchange
 from etcdpy.operations.fencing.records import History, MemberReport
+from etcdpy.operations.fencing.witnesses import add_peer_urls
 from etcdpy.operations.fencing.writes import read_tail
 from etcdpy.server.report.metric_names import family
+from etcdpy.server.startup.advice import cannot_follow
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
 from etcdpy.server.startup.fence import FenceCause
 lazy from etcdpy.foundation.metrics import Family
 lazy from etcdpy.net.http1.client import HttpClient
 lazy from etcdpy.operations.fencing.first_start import ReadRevisions
-lazy from etcdpy.operations.fencing.records import Record
+lazy from etcdpy.operations.fencing.records import ArchivedCluster, LogTail, Record
+lazy from etcdpy.operations.fencing.witnesses import ArchiveWitness, JoinApi
 lazy from etcdpy.server.runtime import Runtime
 lazy from etcdpy.storage import wal
 
@@ -34,6 +42,8 @@ lazy from etcdpy.storage import wal
 PAUSE_S: Final = 0.5
 SERVING_PAUSE_S: Final = 2.0
 PAUSES_PER_ADVICE: Final = 60  # how often a fenced member repeats its advice
+LOOK_PAUSE_S: Final = 20.0  # between two looks at the witnesses, or at the URLs that a recovery has replaced
+WITNESS_TIMEOUT_S: Final = 2 * TIMEOUT_S  # how long they can delay the first election
 
 
 class Guard:
@@ -56,6 +66,13 @@ class Guard:
         self._stored_exemptions = self._exemptions
         self._cause = self._fence.read()  # None unless this member is fenced
         self._has_asked_peers = False
+        config = self._member.config
+        self._has_replica_flags = bool(config.learner_serves_clients and config.join)
+        self._learned_urls: set[str] = set()  # see `add_peer_urls`
+        self._rivals: dict[str, MemberReport] = {}  # the latest answers of other clusters, by URL
+        self._archived: list[ArchivedCluster] | None = None  # None until the archive has answered
+        self._archived_revisions: dict[str, int] = {}
+        self._tail: tuple[object, LogTail] | None = None  # with the state of the log that it describes
         self._refuse_clients: Callable[[], None] = lambda: None
         self._member.node.abstain(True)
 
@@ -67,14 +84,37 @@ class Guard:
         """Raise BootstrapError if a recovered member must not start. Call this when the peer port is open."""
         node = self._member.node
         if self.record is not None and node.is_alone and node.term <= BOOTSTRAP_TERM:
-            cause = await check_premise(self._client, self._report(), self.record, read_revisions)
+            cause = await check_premise(
+                self._client, self._report(), self.record, self._layout, read_revisions
+            )
             if cause is not None:
                 raise self._fence.mark(self._member.log, cause)
 
-    def start(self, refuse_clients: Callable[[], None]) -> None:
+    def start(
+        self,
+        refuse_clients: Callable[[], None],
+        archive: ArchiveWitness | None,
+        open_api: Callable[[], JoinApi],
+    ) -> None:
         """Let the member take part in elections, unless it is fenced. Call this when Raft has started."""
         self._refuse_clients = refuse_clients
-        self._tasks.append(asyncio.create_task(self._guard_first_election()))
+        looks = [partial(self._look_at_join_urls, open_api)]
+        if archive is None:
+            self._archived = []
+        else:
+            looks.append(partial(self._look_at_archive, archive))
+            self._tasks.append(asyncio.create_task(_repeat(partial(self._report_archived_rivals, archive))))
+        self._tasks.append(asyncio.create_task(self._guard_first_election(looks)))
+        self._tasks.append(asyncio.create_task(_repeat(self._ask_replaced)))
+
+    def successor_to_follow(self) -> int | None:
+        """Return the id of the cluster that this read replica should join in place of its own, or None.
+
+        That cluster has replaced this member's, has a leader, and has all writes that the log has now.
+        """
+        if not (self._has_replica_flags and self._rivals):
+            return None
+        return rule.choose_successor(self._full_report(), self._exemptions, self._rivals.values())
 
     def confirm_joined(self) -> None:
         """Remove the mark of `--set-aside`. Call this when the member has published its attributes."""
@@ -82,9 +122,6 @@ class Guard:
         self._tasks.append(asyncio.create_task(self._ask_peers()))
         if files.is_set_aside(self._layout):
             self._store(lambda: files.remove_set_aside(self._file_system, self._layout))
-
-    def successor_to_follow(self) -> int | None:
-        return None
 
     async def stop(self) -> None:
         """Cancel all requests. Call this after the member has stopped."""
@@ -113,8 +150,14 @@ class Guard:
         return None if self.record is None else self.record.in_force.cluster_ids
 
     def answer(self, body: bytes) -> bytes:
-        self._note(codec.load_report(body))
-        return codec.dump_report(self._report())
+        other = codec.load_report(body)
+        self._note(other)
+        own = self._report()
+        if rule.may_succeed(own.history, other):
+            self._outlive_if_serving(other.cluster_id)
+        # A recovered member needs the log of a learner for its first start, when it has no history id yet.
+        is_checked = other.record is not None and not other.history.history_id
+        return codec.dump_report(self._full_report() if is_checked else own)
 
     def called_by(self, cluster_id: int, member_id: int, peer_urls: str, *, is_leader: bool) -> None:
         if rule.replaces(self.record, MemberReport(History(cluster_id), member_id)):
@@ -128,86 +171,190 @@ class Guard:
 
     # Asking.
 
-    async def _guard_first_election(self) -> None:
-        """Ask the peers. Then attend to any fence, until the member has had a leader."""
+    async def _guard_first_election(self, looks: Iterable[Callable[[], Awaitable[None]]]) -> None:
+        """Ask the witnesses and the peers. Then keep asking, for as long as their answers can matter."""
         member = self._member
         try:
             with suppress(TimeoutError):
                 # Until the log is applied, the list of members may lack the one that was recovered.
                 await asyncio.wait_for(result_of(member.when_caught_up), TIMEOUT_S)
+            first_looks = {look: asyncio.ensure_future(look()) for look in looks}
+            for look, first in first_looks.items():
+                self._tasks += [first, asyncio.create_task(_repeat(look, first))]
             # A cluster without a history id is still bootstrapping, so no recovery can have replaced it.
             if member.history_id.value:
+                if self._has_replica_flags:
+                    await asyncio.wait(first_looks.values(), timeout=WITNESS_TIMEOUT_S)
                 await self._ask_peers()
         finally:
             self._has_asked_peers = True
             self._enforce()
         pauses = 0
-        while not member.is_stopped and (self._cause is not None or not member.node.has_had_leader):
-            if self._cause is not None and not self._end_fence(self._cause):
-                if pauses % PAUSES_PER_ADVICE == 0:
-                    member.log.error("fenced after a recovery", error=self._fence.explain(self._cause))
-                pauses += 1
+        while not member.is_stopped and (
+            self._has_replica_flags or self._cause or not member.node.has_had_leader
+        ):
+            if self._cause is not None:
+                self._end_fence(self._cause)
+            if self._cause is not None or self._seeks_successor:
+                is_due = pauses % PAUSES_PER_ADVICE == 0
+                if not is_due or self._advise():
+                    pauses += 1
                 await self._ask_peers()
+            else:
+                self._rivals.clear()
             await asyncio.sleep(PAUSE_S)
+
+    @property
+    def _seeks_successor(self) -> bool:
+        """Whether this member has a replica's flags, and could be fenced by a successor, or follow one."""
+        node = self._member.node
+        is_stranded = self._member.is_learner and not node.has_recent_leader
+        return self._has_replica_flags and (is_stranded or not node.has_had_leader)
+
+    def _advise(self) -> bool:
+        """Log what the operator has to do about this member. Return whether there is anything."""
+        log = self._member.log
+        if self._cause is not None:
+            log.error("fenced after a recovery", error=self._fence.explain(self._cause))
+        own = self._full_report()
+        serving = [peer for peer in self._rivals.values() if peer.has_leader]
+        if not (self._has_replica_flags and own.tail and serving) or self.successor_to_follow():
+            return self._cause is not None
+        obstacle = rule.find_obstacle(own, self._exemptions, serving[0]) or "another recovered one serves too"
+        advice = cannot_follow(self._layout.data_dir, self._layout.wal_dir, serving[0].cluster_id, obstacle)
+        log.error("this read replica cannot follow a recovered cluster", error=advice)
+        return True
+
+    async def _look_at_join_urls(self, open_api: Callable[[], JoinApi]) -> None:
+        if self._seeks_successor and self._member.history_id.value:
+            await add_peer_urls(self._member, open_api, self._learned_urls)
+
+    async def _look_at_archive(self, archive: ArchiveWitness) -> None:
+        if (archived := await archive.list_clusters()) is not None:
+            self._archived = archived
+            if self._has_asked_peers:  # they may exempt this member
+                self._judge_archive()
+
+    async def _report_archived_rivals(self, archive: ArchiveWitness) -> None:
+        """Report the other side of a recovery if it has uploaded writes since the last look."""
+        record = self.record
+        # Running replicas may still upload writes that the recovery has.
+        floors = {
+            old: record.revision for old in self._archived or () if record and record.names(old.history)
+        }
+        floors |= dict.fromkeys(rule.find_successors(self._report().history, self._archived or ()), 0)
+        for rival, floor in floors.items():
+            if (revision := await archive.read_revision(rival.timeline)) is not None:
+                if revision > max(floor, self._archived_revisions.get(rival.timeline, revision)):
+                    self._note_archived(rival, has_leader=True)
+                self._archived_revisions[rival.timeline] = revision
+
+    async def _ask_replaced(self) -> None:
+        """Ask at the URLs that the recovery has replaced. Their members may not list ours, and never dial."""
+        while self.record is not None and self._member.node.has_recent_leader:
+            listed = {url for peer in self._member.state.membership.members for url in peer.peer_urls}
+            if not await self._exchange(set(self.record.peer_urls) - listed):
+                return
+            await asyncio.sleep(SERVING_PAUSE_S)  # a contact expires unless it is renewed
 
     async def _ask_peers(self) -> None:
         member = self._member
         peers = [peer for peer in member.state.membership.members if peer.id != member.member_id]
-        await self._exchange(url for peer in peers for url in peer.peer_urls)
+        await self._exchange(self._learned_urls.union(*(peer.peer_urls for peer in peers)))
+        self._judge_archive()
 
     async def _ask(self, url: str) -> None:
         """Exchange reports with a recovered peer. The final pause limits the rate of requests."""
         await self._exchange([url])
         await asyncio.sleep(SERVING_PAUSE_S if self._member.node.has_had_leader else PAUSE_S)
 
-    async def _exchange(self, urls: Iterable[str]) -> None:
-        """Exchange reports. All are read before any is judged, because one may exempt from another."""
+    async def _exchange(self, urls: Collection[str]) -> bool:
+        """Exchange reports, and return whether a rival has answered.
+
+        All are read before any is judged, because one may exempt from another.
+        """
         own = self._report()
         reports = await asyncio.gather(*(exchange(self._client, url, own) for url in urls))
         if self._member.is_stopped:
-            return
+            return False
+        if self._exemptions.is_overruling and not self._has_asked_peers:
+            found = [other.cluster_id for other in reports if other and rule.may_succeed(own.history, other)]
+            self._exemptions = self._exemptions.with_overruled(found, is_overruling=True)
         self._outlive(rule.outlived_by_peers(own.history, filter(None, reports)))
-        for other in reports:
-            if other is None or other.record is None:
+        for url, other in zip(urls, reports, strict=True):
+            self._rivals.pop(url, None)
+            if other is None:
                 continue
-            if other.cluster_id == own.cluster_id:
+            if other.record is not None and other.cluster_id == own.cluster_id:
                 self._inherit(other.record)
-            else:
+            elif other.record is not None:
                 self._judge(other, other.record)
+            if rule.are_rivals(own, other):
+                self._rivals[url] = other
+                self._note(other)
+        return not self._rivals.keys().isdisjoint(urls)
 
     def _judge(self, other: MemberReport, record: Record) -> None:
-        """Count this member's unread writes, fence or exempt it, and note the contact."""
-        member = self._member
-        has_had_leader = member.node.has_had_leader
-        if member.cluster_id in record.cluster_ids:
-            history = self._report().history
-            unread = rule.count_unread(read_tail(member.node, history), record.logs)
-            self._unread = unread if record.logs else None
-            verdict = rule.check_old_member(history, self._exemptions, other, has_had_leader=has_had_leader)
-            if verdict is rule.Verdict.FENCE:
-                self._mark(other, unread)
-            elif member.node.has_recent_leader and rule.is_successor(history, other):
-                member.confirm_read(lambda error: self._outlive(() if error else [other.cluster_id]))
-        self._note(other)
-
-    def _mark(self, other: MemberReport, unread: int) -> None:
-        known = () if self._cause is None else self._cause.by
-        if other.cluster_id not in known:
+        """Count this member's unread writes, and fence or exempt it."""
+        own = self._report()
+        unread = None
+        if own.cluster_id in record.cluster_ids and record.logs:
+            unread = rule.count_unread(self._read_tail(), record.logs)
+            self._unread = unread
+        has_had_leader = self._member.node.has_had_leader
+        if (
+            rule.check_old_member(own, self._exemptions, other, has_had_leader=has_had_leader)
+            is rule.Verdict.FENCE
+        ):
             evidence = f"{other.name} at {other.peer_urls[0]} serves cluster {other.cluster_id:x}"
-            self._cause = FenceCause(left_out=unread, evidence=evidence, by=(*known, other.cluster_id))
+            self._mark(other.cluster_id, evidence, unread)
+        elif rule.may_succeed(own.history, other):
+            self._outlive_if_serving(other.cluster_id)
+
+    def _judge_archive(self) -> None:
+        """Fence or exempt this member because of the successors in the last listing of the archive."""
+        if self._archived is None or self._member.is_stopped:
+            return
+        node = self._member.node
+        successors = rule.find_successors(self._report().history, self._archived)
+        if self._exemptions.is_overruling:
+            found = [successor.history.cluster_id for successor in successors]
+            self._exemptions = self._exemptions.with_overruled(found, is_overruling=False)
+            self._store(self._write_exemptions)
+        for successor in successors:
+            cluster_id = successor.history.cluster_id
+            if rule.is_fenced_by_archive(
+                self._exemptions,
+                successor,
+                has_had_leader=node.has_had_leader,
+                has_replica_flags=self._has_replica_flags,
+            ):
+                evidence = f"timeline {successor.timeline} of the archive belongs to cluster {cluster_id:x}"
+                self._mark(cluster_id, evidence, None)
+            elif node.has_recent_leader and not self._exemptions.cover([cluster_id]):
+                self._note_archived(successor, has_leader=False)
+            self._outlive_if_serving(cluster_id)
+
+    def _mark(self, cluster_id: int, evidence: str, unread: int | None) -> None:
+        known = self._cause or FenceCause()
+        if cluster_id not in known.by or (known.left_out is None and unread is not None):
+            self._cause = FenceCause(left_out=unread, evidence=evidence, by=tuple({*known.by, cluster_id}))
             self._enforce()
             self._fence.mark(self._member.log, self._cause)
 
-    def _end_fence(self, cause: FenceCause) -> bool:
+    def _outlive_if_serving(self, cluster_id: int) -> None:
+        if self._member.node.has_recent_leader and cluster_id not in self._stored_exemptions.outlived:
+            self._member.confirm_read(lambda error: self._outlive(() if error else [cluster_id]))
+
+    def _end_fence(self, cause: FenceCause) -> None:
         """End the fence if a leader or a peer's exemption shows that the old cluster is in use."""
         if not (self._member.node.has_had_leader or (cause.by and self._exemptions.cover(cause.by))):
-            return False
+            return
         self._outlive(cause.by)
         self._store(self._fence.remove)
         self._cause = None
         self._enforce()
         self._member.log.warn("no longer fenced, because this member's own cluster is in use")
-        return True
 
     def _outlive(self, cluster_ids: Iterable[int]) -> None:
         self._exemptions = self._exemptions._replace(outlived=self._exemptions.outlived.union(cluster_ids))
@@ -264,7 +411,28 @@ class Guard:
             unread=self._unread,
             outlived=self._exemptions.outlived,
             is_fenced=self._cause is not None,
+            is_learner=member.is_learner,
+            last_index=member.node.last_index,
         )
+
+    def _full_report(self) -> MemberReport:
+        """Return the report, with the end of the log if this is a learner without a leader."""
+        own = self._report()
+        node = self._member.node
+        is_role_known = node.applied >= node.commit  # an entry that is yet to be applied may promote it
+        return replace(own, tail=self._read_tail()) if rule.is_stranded(own) and is_role_known else own
+
+    def _read_tail(self) -> LogTail:
+        node = self._member.node
+        history = self._report().history
+        state = (history, node.last_index, node.term_at(node.last_index), node.commit, node.applied)
+        if self._tail is None or self._tail[0] != state:
+            self._tail = (state, read_tail(node, history))
+        return self._tail[1]
+
+    def _note_archived(self, rival: ArchivedCluster, *, has_leader: bool) -> None:
+        contact = Contact(rival.history.cluster_id, f"timeline {rival.timeline} of the archive", has_leader)
+        self._contacts.add(contact, 3 * LOOK_PAUSE_S)
 
     def _note(self, other: MemberReport) -> None:
         own = self._report()
@@ -273,6 +441,15 @@ class Guard:
             urls = ",".join(other.peer_urls)
             contact = Contact(other.cluster_id, urls, other.has_leader, old.name, old.unread, old.is_fenced)
             self._contacts.add(contact)
+
+
+async def _repeat(look: Callable[[], Awaitable[None]], first: Awaitable[None] | None = None) -> None:
+    """Call `look` now and then, after `first`. A look that hangs delays the next, so they never pile up."""
+    if first is not None:
+        await first
+    while True:
+        await asyncio.sleep(LOOK_PAUSE_S)
+        await look()
 
 
 def _may_exist(path: Path) -> bool:

@@ -43,6 +43,22 @@ class LogTail:
     is_kept: bool = False
 
 
+class SnapshotMark(NamedTuple):
+    """A snapshot of an unknown history, and the first revision of the cluster that was recovered from it."""
+
+    member_ids: frozenset[int]
+    last_index: int
+    next_revision: int
+
+
+class ArchivedCluster(NamedTuple):
+    """The cluster of a timeline in the backup archive, and the histories that its recovery has replaced."""
+
+    timeline: str
+    history: History
+    replaced: frozenset[History]
+
+
 @dataclass(frozen=True, slots=True)
 class Record:
     """What `recover --in-place` has replaced. Each member of the new cluster keeps a copy.
@@ -50,7 +66,7 @@ class Record:
     Attributes:
         revision: that of the recovered data, before the bump.
         logs: those whose writes the command has kept, or has reported as left out.
-        peer_urls: the old URLs to ask before the first election.
+        peer_urls: the old URLs. They are asked before the first election, and later now and then.
         archived: for each timeline that the command has read, the highest revision of it and its members.
         member_ids: those of the replaced clusters. A snapshot names only these, and adds `UNKNOWN_HISTORY`.
         only_reports: set by `--skip-peer-check`. Nothing has shown that those clusters have ended, and the
@@ -64,6 +80,7 @@ class Record:
     archived: Mapping[str, int] = field(default_factory=dict)
     member_ids: frozenset[int] = frozenset()
     only_reports: bool = False
+    snapshots: tuple[SnapshotMark, ...] = ()
 
     @property
     def in_force(self) -> Record:
@@ -74,8 +91,17 @@ class Record:
     def cluster_ids(self) -> set[int]:
         return {history.cluster_id for history in self.histories} - {0}
 
+    @property
+    def kept_logs(self) -> list[LogTail]:
+        return [log for log in self.logs if log.is_kept]
+
+    @property
+    def named(self) -> tuple[History, ...]:
+        """The histories that it fences. A timeline in the archive names them too."""
+        return tuple(sorted(filter(all, self.in_force.histories)))
+
     def names(self, history: History) -> bool:
-        return any(map(history.is_same, self.in_force.histories))
+        return history in self.named
 
 
 class Exemptions(NamedTuple):
@@ -83,11 +109,17 @@ class Exemptions(NamedTuple):
 
     Attributes:
         outlived: its own cluster has served after these had begun. That holds for its peers too.
-        overruled: `recover --go-back` has removed their fence from this member alone.
+        overruled: `recover --go-back` has preferred this member's data to theirs.
+        is_overruling: `--go-back` reaches neither peers nor the archive. So the member has yet to add the
+            clusters that it finds there to `overruled`.
     """
 
     outlived: frozenset[int] = frozenset()
     overruled: frozenset[int] = frozenset()
+    is_overruling: bool = False
+
+    def with_overruled(self, cluster_ids: Iterable[int], *, is_overruling: bool) -> Exemptions:
+        return Exemptions(self.outlived, self.overruled.union(cluster_ids), is_overruling)
 
     def cover(self, cluster_ids: Iterable[int]) -> bool:
         return (self.outlived | self.overruled).issuperset(cluster_ids)
@@ -102,6 +134,7 @@ class MemberReport:
         record: that of the recovery which has begun its cluster.
         unread: at most this many of its writes are unknown to the receiver's recovery. None if not counted.
         outlived: see `Exemptions`.
+        tail: the end of its log. It is large, so it is present only where a rule needs it.
     """
 
     history: History
@@ -115,6 +148,9 @@ class MemberReport:
     unread: int | None = None
     outlived: frozenset[int] = frozenset()
     is_fenced: bool = False
+    is_learner: bool = False
+    last_index: int = 0
+    tail: LogTail | None = None
 
     @property
     def cluster_id(self) -> int:

@@ -179,6 +179,8 @@ def _encode_data(data: OldData, *, has_entries: bool) -> dict[str, Any]:
         "facts": encoded | {"entries": entries},
         "member_ids": sorted(data.members.ids),
         "peer_urls": list(data.members.peer_urls.items()),
+        "client_urls": list(data.members.client_urls.items()),
+        "learners": sorted(data.members.learners),
         "record": None if data.record is None else codec.encode(data.record),
         "has_written": data.has_written,
     }
@@ -191,8 +193,11 @@ def _decode_data(content: Mapping[str, Any], name: str, in_use: bool = False) ->
     values |= {field: frozenset(values[field]) for field in _SETS}
     entries = {index: Fingerprint(*entry) for index, *entry in values["entries"]}
     facts = replace(Facts(**values), name=name, kind=SourceKind.DIRECTORY, entries=entries)
-    peer_urls = {member_id: tuple(urls) for member_id, urls in content["peer_urls"]}
-    record = None if content["record"] is None else codec.decode_record(content["record"])
-    return OldData(
-        facts, OldMembers(set(content["member_ids"]), peer_urls), None, record, content["has_written"], in_use
+    members = OldMembers(
+        set(content["member_ids"]),
+        {member_id: tuple(urls) for member_id, urls in content["peer_urls"]},
+        learners=set(content.get("learners", ())),  # 0.11.0 omits these two
+        client_urls={member_id: tuple(urls) for member_id, urls in content.get("client_urls", ())},
     )
+    record = None if content["record"] is None else codec.decode_record(content["record"])
+    return OldData(facts, members, None, record, content["has_written"], in_use)

@@ -122,6 +122,7 @@ class DirectorySource(MemberSource):
         self._identity_rows = dict(head.small_rows.get(Bucket.IDENTITY, ()))
         self.place = Place.decode(self._identity_rows.get(PLACE_KEY, b""))
         self._old_members = tail.old_members
+        self._old_members.add_members(tail.members)
         self._old_members.add_buckets(lambda bucket: head.small_rows.get(bucket, ()))
         self._old_members.ids |= {member_id} - {0}
         # Whether the log is readable and reaches the database's last entry. `_merge` compares that entry.

@@ -80,7 +80,7 @@ class StoppedMember:
     def go_back(
         self, target: str, announce: Callable[[str, OldData | None], None], *, checks_peers: bool
     ) -> Moved:
-        """Put back the copy that has a name or a cluster id, and remove its fence.
+        """Put back the copy that has a name or a cluster id, and exempt it from all successors so far.
 
         Args:
             announce: is called with the data that will be set aside. That happens before the move, so the
@@ -88,9 +88,10 @@ class StoppedMember:
         """
         holdings = self.read_holdings()
         current = holdings.current
+        recovered = {old.facts.cluster_id for old in holdings.all if old.record is not None}
         if current is not None and is_in_place(holdings, target):
             is_fenced = is_present(self.layout.wal_dir / FENCED_NAME)
-            self._overrule_fence()
+            self._overrule(self.layout.wal_dir, recovered)
             listening = find_listening(current.members.urls) if is_fenced and checks_peers else ""
             return Moved(current.facts, [], listening)
         if current is not None and checks_peers:
@@ -99,7 +100,7 @@ class StoppedMember:
             check_stopped(current.members.urls)
         name = find_copy(self.name, holdings, target)
         announce(self.name, current)
-        wal.remove_file(wal.RealFiles(), self.exchange.log_of(name) / FENCED_NAME)
+        self._overrule(self.exchange.log_of(name), recovered)
         kept_name = self.exchange.new_kept_name()
         self.exchange.go_back(name, kept_name, self._digest)
         files.remove_set_aside(wal.RealFiles(), self.layout)
@@ -114,13 +115,11 @@ class StoppedMember:
         else:
             wal.remove_file(wal.RealFiles(), path)
 
-    def _overrule_fence(self) -> None:
-        """Remove the fence, and keep the clusters that have caused it from doing so again."""
-        wal_dir = self.layout.wal_dir
-        if by := read_cause(wal.RealFiles(), wal_dir).by:
-            known = files.read_exemptions(wal_dir)
-            exemptions = known._replace(overruled=known.overruled.union(by))
-            self._hand_over(files.write_exemptions(wal.RealFiles(), wal_dir, exemptions))
+    def _overrule(self, wal_dir: Path, cluster_ids: set[int]) -> None:
+        """Remove any fence. Exempt the data from its causes, these clusters, and those of its next start."""
+        known = cluster_ids.union(read_cause(wal.RealFiles(), wal_dir).by)
+        exemptions = files.read_exemptions(wal_dir).with_overruled(known, is_overruling=True)
+        self._hand_over(files.write_exemptions(wal.RealFiles(), wal_dir, exemptions))
         wal.remove_file(wal.RealFiles(), wal_dir / FENCED_NAME)
 
     def _places_of(self, kept_name: str) -> list[Path]:

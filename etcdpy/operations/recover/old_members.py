@@ -1,23 +1,31 @@
 """The members of the clusters that `--in-place` ends.
 
-Nothing stops a member that is running during the recovery, and the result would lack its next writes.
+Nothing stops a member that is running during the recovery, and the result would lack its next writes. But
+learners and members without data cannot go on by themselves. The first start checks them, with the peer
+certificate that this command lacks.
 """
 
+import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.api.peer.addresses import find_listening
+from etcdpy.api.peer.addresses import CONNECT_TIMEOUT_S, find_listening
+from etcdpy.foundation import threads
+from etcdpy.net.http1.client import HttpClient
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import RaftError
 from etcdpy.raft.messages import ConfChangeType, EntryType
+from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
 from etcdpy.state.cluster.ids import parse_id
 from etcdpy.state.cluster.member import decode_context, decode_member
+from etcdpy.state.cluster.urls import Url, valid_urls
 from etcdpy.storage.backend import Bucket
 lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.state.cluster.member import MemberRecord
 lazy from etcdpy.state.cluster.v2_format import ClusterState
 lazy from etcdpy.state.mvcc.key_index import Row
 
@@ -30,11 +38,14 @@ class OldMembers:
         ids: of all members, including removed ones.
         peer_urls: of the members that may be running, by id.
         warnings: why some may be missing.
+        learners: the ids of those that do not vote.
     """
 
     ids: set[int] = field(default_factory=set)
     peer_urls: dict[int, tuple[str, ...]] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
+    learners: set[int] = field(default_factory=set)
+    client_urls: dict[int, tuple[str, ...]] = field(default_factory=dict)
 
     @property
     def urls(self) -> set[str]:
@@ -42,7 +53,15 @@ class OldMembers:
 
     def add_state(self, state: ClusterState) -> None:
         self.ids.update(state.members, state.removed)
-        self.peer_urls.update({member.id: member.peer_urls for member in state.members.values()})
+        self.add_members(state.members.values())
+
+    def add_members(self, members: Iterable[MemberRecord]) -> None:
+        for member in members:
+            self.peer_urls[member.id] = member.peer_urls
+            self.client_urls[member.id] = member.client_urls
+            self.learners.discard(member.id)
+            if member.is_learner:
+                self.learners.add(member.id)
 
     def add_buckets(self, rows_of: Callable[[Bucket], Iterable[Row]]) -> None:
         for bucket in (Bucket.MEMBERS, Bucket.MEMBERS_REMOVED):
@@ -50,8 +69,8 @@ class OldMembers:
                 with suppress(ValueError):
                     member_id = parse_id(key.decode())
                     self.ids.add(member_id)
-                    if bucket is Bucket.MEMBERS:
-                        self.peer_urls.setdefault(member_id, decode_member(value).peer_urls)
+                    if bucket is Bucket.MEMBERS and member_id not in self.peer_urls:
+                        self.add_members([decode_member(value)])
 
     def add_entries(self, entries: Iterable[Entry]) -> None:
         for entry in entries:
@@ -60,11 +79,47 @@ class OldMembers:
             with suppress(DecodeError, RaftError, ValueError):
                 change = raft_codec.decode_conf_change(entry.data)
                 self.ids.add(change.node_id)
+                if change.type is ConfChangeType.ADD_LEARNER_NODE:
+                    self.learners.add(change.node_id)
+                elif change.type is ConfChangeType.ADD_NODE:
+                    self.learners.discard(change.node_id)
                 if change.type is not ConfChangeType.REMOVE_NODE:
                     if urls := decode_context(change.context).member.peer_urls:
                         self.peer_urls[change.node_id] = urls
                 elif change.id:  # `--force-new-cluster` sets no id, and those that it removes keep running
                     self.peer_urls.pop(change.node_id, None)
+
+
+def check_voters_stopped(clusters: Iterable[OldMembers]) -> None:
+    """Raise CommandError if a voter with data may be running."""
+    voters = {
+        url: members.client_urls.get(member_id, ())
+        for members in clusters
+        for member_id in members.peer_urls.keys() - members.learners
+        for url in valid_urls(members.peer_urls[member_id])
+    }
+    listening = find_listening(voters).split(", ")
+    check_stopped(url for url in voters if url in listening and not _is_waiting(url, voters[url]))
+
+
+def _is_waiting(peer_url: Url, client_urls: Iterable[str]) -> bool:
+    """Return whether the member at a peer URL has no data, and waits for a cluster to join."""
+    if not peer_url.is_secure:
+        return threads.start(lambda: asyncio.run(_fetch_stage(peer_url))).result() is Stage.EMPTY
+    # That question needs a certificate. But a member with data opens its client port even without a quorum.
+    reachable = [url for url in valid_urls(client_urls) if peer_url.is_local or not url.is_local]
+    return bool(reachable) and not find_listening(reachable)
+
+
+async def _fetch_stage(peer_url: str) -> Stage:
+    client = HttpClient()
+    try:
+        response = await client.request("GET", peer_url, FOUNDING_PATH, seconds=CONNECT_TIMEOUT_S)
+    except OSError:
+        return Stage.USED
+    finally:
+        await client.close()
+    return FoundingReport.from_response(response.status, response.body).stage
 
 
 def check_stopped(peer_urls: Iterable[str]) -> None:
@@ -73,5 +128,5 @@ def check_stopped(peer_urls: Iterable[str]) -> None:
         raise CommandError(
             f"a member is still running at {listening}, so nothing was "
             "changed. If its cluster has a quorum, start this member empty with --join instead. Otherwise "
-            "stop all members first. If another program listens there, pass --skip-peer-check"
+            "stop it first. If another program listens there, pass --skip-peer-check"
         )

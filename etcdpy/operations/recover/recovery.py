@@ -48,7 +48,7 @@ from etcdpy.operations.recover.description import DescriptionSource, describe_da
 from etcdpy.operations.recover.directory import DirectorySource
 from etcdpy.operations.recover.exchange import find_own_data
 from etcdpy.operations.recover.losses import Result, count_left_out, describe_left_out, describe_losses
-from etcdpy.operations.recover.old_members import check_stopped
+from etcdpy.operations.recover.old_members import check_voters_stopped
 from etcdpy.operations.recover.replaced import OldData, Replaced, read_copies, read_copy, summarize
 from etcdpy.operations.recover.report import Choice, NewMember, RecoveryReport
 from etcdpy.operations.recover.requests import Build, Replace
@@ -180,7 +180,10 @@ class Recovery:
                 removed = frozenset() if scope is None else scope.member_ids
                 with errors_of(source.facts.name):
                     write_new_member(data, staging, cluster, revision, removed)
-                if scope is not None and (record := scope.record(source.facts, left_out)) is not None:
+                if (
+                    scope is not None
+                    and (record := scope.record(source.facts, left_out, revision)) is not None
+                ):
                     write_notes(wal.RealFiles(), staging.wal_dir, cluster.id, Notes(record))
                 loaded.describe(details, revision)
         except BackendError as error:
@@ -525,7 +528,7 @@ class Recovery:
 
     def _check_stopped(self) -> None:
         if self._replaced is not None and self._checks_peers:
-            check_stopped(self._replaced.members.urls)
+            check_voters_stopped([self._replaced.members])
 
     def _check_successor(self) -> None:
         """Refuse if the sources predate an earlier recovery whose cluster may have served clients.

@@ -337,7 +337,8 @@ def _next_steps(member: NewMember) -> list[str]:
         ]
     else:
         steps = [
-            f"Keep the other members stopped, and recover no other one. {set_aside}",
+            "Keep the other members stopped, and recover no other one. Only read replicas may keep running, "
+            f"and then join by themselves. {set_aside}",
             f"{start} Remove --force-new-cluster if it is set. If it has moved, use its new URLs here and "
             "in --join, and store its new peer URL with `etcdpyctl member update`.",
         ]

@@ -13,9 +13,10 @@ from typing import Final
 lazy from pathlib import Path
 
 from etcdpy.api.peer.addresses import find_listening, share_address
-from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, Record
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, Record, SnapshotMark
 from etcdpy.operations.recover.archive import ArchiveSource
-from etcdpy.operations.recover.old_members import check_stopped
+from etcdpy.operations.recover.facts import SourceKind
+from etcdpy.operations.recover.old_members import check_voters_stopped
 from etcdpy.operations.recover.replaced import OldData
 from etcdpy.operations.recover.source import MemberSource
 lazy from etcdpy.operations.fencing.records import History, LogTail
@@ -60,7 +61,7 @@ class Scope:
         self._checks_peers = checks_peers
         self._archives = [source for source in sources if isinstance(source, ArchiveSource)]
         if checks_peers:
-            check_stopped(url for old in self.replaced for url in old.members.urls)
+            check_voters_stopped(old.members for old in self.replaced)
             if listening := find_listening(url for old in others for url in old.members.urls):
                 self.warnings.append(
                     f"a source's cluster still runs at {listening}. It is not fenced, so there are two"
@@ -76,11 +77,12 @@ class Scope:
         """The ids that the new cluster lists as removed."""
         return frozenset(member_id for old in self.replaced for member_id in old.members.ids)
 
-    def record(self, chosen: Facts, left_out: Mapping[str, int | None]) -> Record | None:
+    def record(self, chosen: Facts, left_out: Mapping[str, int | None], revision: int) -> Record | None:
         """Return the record, or None if the result is only a copy.
 
         Args:
             left_out: for the data that was compared with the result, by name, how many writes it loses.
+            revision: the first one of the new cluster.
         """
         if not self.replaced:
             return None
@@ -91,6 +93,12 @@ class Scope:
         urls.update(*(record.peer_urls for record in earlier))
         histories = frozenset(self._histories()).union(*(record.histories for record in earlier))
         logs = list(self._logs(left_out))
+        snapshots = [mark for record in earlier for mark in record.snapshots]
+        snapshots += [
+            SnapshotMark(old.facts.members, old.facts.committed, revision)
+            for old in self._unnamed()
+            if old.facts.kind is SourceKind.SNAPSHOT
+        ]
         return Record(
             revision=chosen.revision_max,
             histories=histories,
@@ -101,12 +109,17 @@ class Scope:
             else {},
             member_ids=self.member_ids,
             only_reports=not self._checks_peers,
+            snapshots=tuple(snapshots),
         )
 
-    def _histories(self) -> Iterator[History]:
+    def _unnamed(self) -> list[OldData]:
+        """Return the replaced data of which only the members are known, and not the cluster id."""
         named = [old for old in self.replaced if old.facts.cluster_id]
-        yield from (old.facts.history for old in named)
-        if any(old.members.ids and not _belongs_to(old, named) for old in self.replaced):
+        return [old for old in self.replaced if old.members.ids and not _belongs_to(old, named)]
+
+    def _histories(self) -> Iterator[History]:
+        yield from (old.facts.history for old in self.replaced if old.facts.cluster_id)
+        if self._unnamed():
             yield UNKNOWN_HISTORY
         for archive in self._archives:
             if archive.facts.name in self.replaced_names:

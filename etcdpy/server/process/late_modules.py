@@ -12,7 +12,7 @@ from types import SimpleNamespace
 # Without subfolders. `tests/commands/cli/test_loaded_modules.py` names any module that these leave out.
 FOLDERS = ["api/rpc/http", "client", "client/transport", "foundation", "foundation/systems", "net", "net/tls"]
 FOLDERS += ["net/http1", "operations", "operations/console", "operations/doctor", "operations/doctor/rules"]
-FOLDERS += ["state/usage"]
+FOLDERS += ["operations/join", "state/usage"]
 
 
 class KeptSource(SourceFileLoader):

@@ -101,7 +101,9 @@ def replaced_by_recovery(data_dir: Path, wal_dir: Path, marker: Path, cluster: s
     """Return the error of an old member that is fenced."""
     go_back = f"{_RECOVER} {in_place_flags(data_dir.absolute(), wal_dir.absolute())} --go-back={cluster}"
     kept = _what_is_kept(cause.left_out, "the new cluster")
-    if cause.evidence:
+    if cause.left_out is None:
+        kept = f"{cause.evidence}. {kept}"
+    elif cause.evidence:
         count = f"up to {cause.left_out}" if cause.left_out else "none"
         kept = (
             f"{cause.evidence}, which lacks {count} of this member's writes, apart from any "
@@ -139,6 +141,26 @@ def still_running(evidence: str, revision: int) -> str:
     )
 
 
+def learners_ahead(evidence: str, revision: int, data_dir: Path, wal_dir: Path) -> str:
+    """Return the error of a recovered member whose only obstacle is learners that may have further writes."""
+    own = directory_flags(data_dir.absolute(), wal_dir.absolute())
+    return (
+        f"this member was recovered from data at revision {revision}, but replicas are running that may have "
+        f"further writes: {evidence}. Nothing was changed. To keep those writes, stop this member and the "
+        f"replica with the highest revision. There, run `{_RECOVER} DIR --data-dir=DIR --in-place`, and "
+        f"start it. Here, run `{_RECOVER} {own} --set-aside`, and start this member with --join. To go on "
+        f"without those writes, stop the named replicas, and start this member again. {SEE_RECOVERY}"
+    )
+
+
+def cannot_follow(data_dir: Path, wal_dir: Path, cluster_id: int, obstacle: str) -> str:
+    """Return the advice for a read replica that stays with its cluster, although a recovered one serves."""
+    return (
+        f"this member has no leader, and cluster {cluster_id:x} serves, but {obstacle}. To join that cluster "
+        f"and keep a copy of this data, stop this member, {_join_steps(data_dir, wal_dir)}. {SEE_RECOVERY}"
+    )
+
+
 def was_replaced(cluster_id: int, client_urls: Sequence[str]) -> str:
     """Return the error of a member that would bootstrap the cluster that a peer's recovery has replaced."""
     return (
@@ -156,7 +178,7 @@ def must_join(mark: Path) -> str:
     )
 
 
-def _what_is_kept(left_out: int, cluster: str) -> str:
+def _what_is_kept(left_out: int | None, cluster: str) -> str:
     writes = f"{left_out} write{'s' * (left_out != 1)}" if left_out else "writes"
     return f"Nothing was deleted, and its data may have {writes} that {cluster} lacks"
 

@@ -30,13 +30,13 @@ class FenceCause(NamedTuple):
 
     Attributes:
         gave_way_to: the cluster to which a recovered member has yielded. Empty for an old member.
-        left_out: at most how many of its writes the recovery has not read.
+        left_out: at most how many of its writes the recovery has not read. None if that is unknown.
         evidence: what the member has seen of the other cluster. Empty if an earlier release has fenced it.
         by: the ids of the clusters that have fenced an old member. Empty before 0.11.0.
     """
 
     gave_way_to: str = ""
-    left_out: int = 0
+    left_out: int | None = 0
     evidence: str = ""
     by: tuple[int, ...] = ()
 
@@ -46,9 +46,8 @@ def read_cause(files: wal.Files, wal_dir: Path) -> FenceCause:
     with suppress(FileNotFoundError, NotADirectoryError, ValueError, TypeError, KeyError):
         fields = json.loads(files.read(wal_dir / FENCED_NAME))
         by = tuple(map(int, fields.get("by", ())))
-        return FenceCause(
-            str(fields["gave_way_to"]), int(fields["left_out"]), str(fields.get("evidence", "")), by
-        )
+        left_out = None if fields["left_out"] is None else int(fields["left_out"])
+        return FenceCause(str(fields["gave_way_to"]), left_out, str(fields.get("evidence", "")), by)
     return FenceCause()
 
 

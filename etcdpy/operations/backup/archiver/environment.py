@@ -71,6 +71,7 @@ class Environment:
         worker: runs blocking jobs. Several run at once, and a job may hang forever.
         open_snapshot: opens a snapshot that has at least all applied entries, including the v2 store.
         check_room: raises StoreError if there is too little free space for the given size. Blocks.
+        read_replaced: returns `Timeline.replaced`. Raises BackupError.
         raises_bugs: raise unexpected errors (for the simulator) instead of stopping only the backup.
     """
 
@@ -83,6 +84,7 @@ class Environment:
     worker: Worker
     open_snapshot: Callable[[Callable[[BaseReader | None, Exception | None], None]], None]
     check_room: Callable[[int], None] = lambda size: None
+    read_replaced: Callable[[], tuple[tuple[int, ...], ...]] = tuple
     limits: ArchiverLimits = ArchiverLimits()
     release: str = __version__
     raises_bugs: bool = False

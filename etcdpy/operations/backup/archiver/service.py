@@ -1,7 +1,7 @@
 """Connects the archiver to a real member: its settings, threads, free disk space and shutdown."""
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -14,12 +14,14 @@ from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.archiver.archiver import Archiver
 from etcdpy.operations.backup.archiver.environment import Environment
 from etcdpy.operations.backup.archiver.rpc import backup_methods
-from etcdpy.operations.backup.archiver.survey import find_data, find_revisions
+from etcdpy.operations.backup.archiver.survey import Survey, find_data, find_revisions, look
 from etcdpy.operations.backup.encryption import Recipients
 from etcdpy.operations.backup.errors import BackupError, SettingError, StoreError
 from etcdpy.operations.backup.location import parse_url
 from etcdpy.operations.backup.object_store import PROFILE_IGNORED, is_profile_ignored
 from etcdpy.operations.backup.store import open_store
+from etcdpy.operations.fencing.files import read_notes
+from etcdpy.operations.fencing.records import ArchivedCluster, History
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.space.thresholds import PLENTY_BYTES
 from etcdpy.server.startup.bootstrap import layout
@@ -51,6 +53,7 @@ class Backup:
     def __init__(self, config: Config, log: Logger) -> None:
         archive = open_archive(config)
         self._archive = archive
+        self.witness = Witness(archive)
         retention = duration_text(config.backup_retention_s)
         recipients = list(archive.recipients.names)
         log.info("backup is enabled", url=archive.store.url, retention=retention, recipients=recipients)
@@ -86,6 +89,7 @@ class Backup:
                 worker=worker,
                 open_snapshot=partial(runtime.snapshots.open, needs_extension=True),
                 check_room=partial(_check_room, member.config, directory_of(member.config)),
+                read_replaced=partial(_read_replaced, member),
             )
         )
         runtime.background.observer = archiver
@@ -106,6 +110,46 @@ class Backup:
         self.archiver.close(closed.set)
         with suppress(TimeoutError):
             await asyncio.wait_for(closed.wait(), ABORT_S if finished.is_set() else 0)
+
+
+class Witness:
+    """Shows recoveries in the archive. It implements `fencing.witnesses.ArchiveWitness`."""
+
+    def __init__(self, archive: Archive) -> None:
+        self._archive = archive
+        self._surveys: dict[str, Survey] = {}
+
+    async def list_clusters(self) -> list[ArchivedCluster] | None:
+        clusters = await _read_in_thread(lambda: list(self._read_clusters()))
+        return None if isinstance(clusters, Exception) else clusters
+
+    async def read_revision(self, timeline_id: str) -> int | None:
+        known = self._surveys[timeline_id]
+        found = await _read_in_thread(partial(look, self._archive, known, lists=known.base is None))
+        if not isinstance(found, Survey):
+            return None
+        self._surveys[timeline_id] = found
+        return found.end.revision
+
+    def _read_clusters(self) -> Iterator[ArchivedCluster]:
+        for timeline_id in self._archive.timeline_ids():
+            with suppress(BackupError):  # an unreadable timeline must not hide the others
+                if timeline_id not in self._surveys:
+                    self._surveys[timeline_id] = Survey.of_new(self._archive.read_timeline(timeline_id))
+                timeline = self._surveys[timeline_id].timeline
+                replaced = frozenset(History(*ids) for ids in timeline.replaced if len(ids) == 2)
+                yield ArchivedCluster(
+                    timeline_id, History(timeline.cluster_id, timeline.history_id), replaced
+                )
+
+
+def _read_replaced(member: Member) -> tuple[History, ...]:
+    """Return the histories that a new timeline names. A recovery that may be a copy names none."""
+    try:
+        notes = read_notes(layout(member.config).wal_dir, member.cluster_id)
+    except OSError as error:
+        raise BackupError(f"cannot read the record of the recovery: {error}") from error
+    return () if notes is None else notes.record.named
 
 
 async def _read_in_thread[T](job: Callable[[], T]) -> T | Exception:

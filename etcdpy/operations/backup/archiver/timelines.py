@@ -336,6 +336,7 @@ class Timelines:
             start_revision=start.revision,
             anchor=start.anchor,
             history_id=member.history_id.value,
+            replaced=self._environment.read_replaced(),
         )
 
 
