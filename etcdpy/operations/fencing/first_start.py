@@ -20,7 +20,6 @@ lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.http1.client import HttpClient
 lazy from etcdpy.operations.fencing.records import Record
 lazy from etcdpy.server.startup.advice import learners_ahead, must_join, still_running
-lazy from etcdpy.server.startup.bootstrap import Layout
 
 if TYPE_CHECKING:
     # Returns the last revision of each of these timelines that it can read.
@@ -44,7 +43,7 @@ def check_set_aside(config: Config, log: Logger) -> None:
 
 
 async def check_premise(
-    client: HttpClient, own: MemberReport, record: Record, where: Layout, read_revisions: ReadRevisions | None
+    client: HttpClient, own: MemberReport, record: Record, read_revisions: ReadRevisions | None
 ) -> FenceCause | None:
     """Check that the replaced clusters are down. Return the reason to fence this member, or None.
 
@@ -77,7 +76,7 @@ async def check_premise(
     if others := [other for verdict, other in verdicts if verdict is rule.Verdict.REFUSE]:
         evidence = "; ".join(sorted(_describe(other, record) for other in others))
         if all(rule.is_stranded(other) and other.tail for other in others) and record.kept_logs:
-            raise BootstrapError(learners_ahead(evidence, record.revision, where.data_dir, where.wal_dir))
+            raise BootstrapError(learners_ahead(evidence, record.revision))
         raise BootstrapError(still_running(evidence, record.revision))
     return None
 

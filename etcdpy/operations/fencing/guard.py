@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Any, Final
 lazy from pathlib import Path
 
 from etcdpy.api.callbacks import result_of
@@ -33,7 +33,7 @@ lazy from etcdpy.foundation.metrics import Family
 lazy from etcdpy.net.http1.client import HttpClient
 lazy from etcdpy.operations.fencing.first_start import ReadRevisions
 lazy from etcdpy.operations.fencing.records import ArchivedCluster, LogTail, Record
-lazy from etcdpy.operations.fencing.witnesses import ArchiveWitness, JoinApi
+lazy from etcdpy.operations.fencing.witnesses import ArchiveWitness
 lazy from etcdpy.server.runtime import Runtime
 lazy from etcdpy.storage import wal
 
@@ -66,8 +66,9 @@ class Guard:
         self._stored_exemptions = self._exemptions
         self._cause = self._fence.read()  # None unless this member is fenced
         self._has_asked_peers = False
-        config = self._member.config
-        self._has_replica_flags = bool(config.learner_serves_clients and config.join)
+        self._has_replica_flags = bool(
+            self._member.config.join and self._member.config.learner_serves_clients
+        )
         self._learned_urls: set[str] = set()  # see `add_peer_urls`
         self._rivals: dict[str, MemberReport] = {}  # the latest answers of other clusters, by URL
         self._archived: list[ArchivedCluster] | None = None  # None until the archive has answered
@@ -84,28 +85,17 @@ class Guard:
         """Raise BootstrapError if a recovered member must not start. Call this when the peer port is open."""
         node = self._member.node
         if self.record is not None and node.is_alone and node.term <= BOOTSTRAP_TERM:
-            cause = await check_premise(
-                self._client, self._report(), self.record, self._layout, read_revisions
-            )
+            cause = await check_premise(self._client, self._report(), self.record, read_revisions)
             if cause is not None:
                 raise self._fence.mark(self._member.log, cause)
 
     def start(
-        self,
-        refuse_clients: Callable[[], None],
-        archive: ArchiveWitness | None,
-        open_api: Callable[[], JoinApi],
+        self, refuse_clients: Callable[[], None], archive: ArchiveWitness | None, open_api: Callable[[], Any]
     ) -> None:
         """Let the member take part in elections, unless it is fenced. Call this when Raft has started."""
         self._refuse_clients = refuse_clients
-        looks = [partial(self._look_at_join_urls, open_api)]
-        if archive is None:
-            self._archived = []
-        else:
-            looks.append(partial(self._look_at_archive, archive))
-            self._tasks.append(asyncio.create_task(_repeat(partial(self._report_archived_rivals, archive))))
-        self._tasks.append(asyncio.create_task(self._guard_first_election(looks)))
-        self._tasks.append(asyncio.create_task(_repeat(self._ask_replaced)))
+        looks = [partial(self._look_at_join_urls, open_api), partial(self._look_at_archive, archive)]
+        self._tasks.append(asyncio.create_task(self._guard_first_election([*looks, self._ask_replaced])))
 
     def successor_to_follow(self) -> int | None:
         """Return the id of the cluster that this read replica should join in place of its own, or None.
@@ -190,14 +180,11 @@ class Guard:
             self._has_asked_peers = True
             self._enforce()
         pauses = 0
-        while not member.is_stopped and (
-            self._has_replica_flags or self._cause or not member.node.has_had_leader
-        ):
+        while not member.is_stopped:
             if self._cause is not None:
                 self._end_fence(self._cause)
             if self._cause is not None or self._seeks_successor:
-                is_due = pauses % PAUSES_PER_ADVICE == 0
-                if not is_due or self._advise():
+                if pauses % PAUSES_PER_ADVICE or self._advise():
                     pauses += 1
                 await self._ask_peers()
             else:
@@ -217,7 +204,9 @@ class Guard:
         if self._cause is not None:
             log.error("fenced after a recovery", error=self._fence.explain(self._cause))
         own = self._full_report()
-        serving = [peer for peer in self._rivals.values() if peer.has_leader]
+        serving = [
+            peer for peer in self._rivals.values() if peer.has_leader and rule.replaces(peer.record, own)
+        ]
         if not (self._has_replica_flags and own.tail and serving) or self.successor_to_follow():
             return self._cause is not None
         obstacle = rule.find_obstacle(own, self._exemptions, serving[0]) or "another recovered one serves too"
@@ -225,24 +214,22 @@ class Guard:
         log.error("this read replica cannot follow a recovered cluster", error=advice)
         return True
 
-    async def _look_at_join_urls(self, open_api: Callable[[], JoinApi]) -> None:
+    async def _look_at_join_urls(self, open_api: Callable[[], Any]) -> None:
         if self._seeks_successor and self._member.history_id.value:
             await add_peer_urls(self._member, open_api, self._learned_urls)
 
-    async def _look_at_archive(self, archive: ArchiveWitness) -> None:
-        if (archived := await archive.list_clusters()) is not None:
-            self._archived = archived
-            if self._has_asked_peers:  # they may exempt this member
-                self._judge_archive()
-
-    async def _report_archived_rivals(self, archive: ArchiveWitness) -> None:
-        """Report the other side of a recovery if it has uploaded writes since the last look."""
+    async def _look_at_archive(self, archive: ArchiveWitness | None) -> None:
+        if (archived := [] if archive is None else await archive.list_clusters()) is None:
+            return
+        self._archived = archived
+        if archive is None or not self._has_asked_peers:  # they may exempt this member
+            return
+        self._judge_archive()
+        # Report the other side of a recovery if it has uploaded writes since the last look. The replicas of
+        # a replaced cluster may still upload writes that the recovery has.
         record = self.record
-        # Running replicas may still upload writes that the recovery has.
-        floors = {
-            old: record.revision for old in self._archived or () if record and record.names(old.history)
-        }
-        floors |= dict.fromkeys(rule.find_successors(self._report().history, self._archived or ()), 0)
+        floors = {old: record.revision for old in archived if record and record.names(old.history)}
+        floors |= dict.fromkeys(rule.find_successors(self._report().history, archived), 0)
         for rival, floor in floors.items():
             if (revision := await archive.read_revision(rival.timeline)) is not None:
                 if revision > max(floor, self._archived_revisions.get(rival.timeline, revision)):
@@ -251,7 +238,7 @@ class Guard:
 
     async def _ask_replaced(self) -> None:
         """Ask at the URLs that the recovery has replaced. Their members may not list ours, and never dial."""
-        while self.record is not None and self._member.node.has_recent_leader:
+        while self._has_asked_peers and self.record is not None and self._member.node.has_recent_leader:
             listed = {url for peer in self._member.state.membership.members for url in peer.peer_urls}
             if not await self._exchange(set(self.record.peer_urls) - listed):
                 return
@@ -269,10 +256,7 @@ class Guard:
         await asyncio.sleep(SERVING_PAUSE_S if self._member.node.has_had_leader else PAUSE_S)
 
     async def _exchange(self, urls: Collection[str]) -> bool:
-        """Exchange reports, and return whether a rival has answered.
-
-        All are read before any is judged, because one may exempt from another.
-        """
+        """Return whether a rival answers. All are read first, because one may exempt from another."""
         own = self._report()
         reports = await asyncio.gather(*(exchange(self._client, url, own) for url in urls))
         if self._member.is_stopped:
@@ -302,17 +286,19 @@ class Guard:
             unread = rule.count_unread(self._read_tail(), record.logs)
             self._unread = unread
         has_had_leader = self._member.node.has_had_leader
-        if (
-            rule.check_old_member(own, self._exemptions, other, has_had_leader=has_had_leader)
-            is rule.Verdict.FENCE
-        ):
+        verdict = rule.check_old_member(own, self._exemptions, other, has_had_leader=has_had_leader)
+        if verdict is rule.Verdict.FENCE:
             evidence = f"{other.name} at {other.peer_urls[0]} serves cluster {other.cluster_id:x}"
             self._mark(other.cluster_id, evidence, unread)
         elif rule.may_succeed(own.history, other):
             self._outlive_if_serving(other.cluster_id)
 
     def _judge_archive(self) -> None:
-        """Fence or exempt this member because of the successors in the last listing of the archive."""
+        """Fence or exempt this member because of the successors in the last listing of the archive.
+
+        The archive does not show that a successor still runs, and a clone can write to it. So it fences only
+        members that are set up for two sites, where a cut link can hide the successor.
+        """
         if self._archived is None or self._member.is_stopped:
             return
         node = self._member.node
@@ -323,12 +309,8 @@ class Guard:
             self._store(self._write_exemptions)
         for successor in successors:
             cluster_id = successor.history.cluster_id
-            if rule.is_fenced_by_archive(
-                self._exemptions,
-                successor,
-                has_had_leader=node.has_had_leader,
-                has_replica_flags=self._has_replica_flags,
-            ):
+            is_spared = rule.is_spared(self._exemptions, cluster_id, has_had_leader=node.has_had_leader)
+            if self._has_replica_flags and not is_spared:
                 evidence = f"timeline {successor.timeline} of the archive belongs to cluster {cluster_id:x}"
                 self._mark(cluster_id, evidence, None)
             elif node.has_recent_leader and not self._exemptions.cover([cluster_id]):
@@ -443,10 +425,9 @@ class Guard:
             self._contacts.add(contact)
 
 
-async def _repeat(look: Callable[[], Awaitable[None]], first: Awaitable[None] | None = None) -> None:
+async def _repeat(look: Callable[[], Awaitable[None]], first: Awaitable[None]) -> None:
     """Call `look` now and then, after `first`. A look that hangs delays the next, so they never pile up."""
-    if first is not None:
-        await first
+    await first
     while True:
         await asyncio.sleep(LOOK_PAUSE_S)
         await look()

@@ -75,11 +75,10 @@ def check_old_member(
 
     The member's writes do not matter. After the loss of a site, the recovery usually lacks the last ones.
     """
-    is_spared = has_had_leader or exemptions.cover([peer.cluster_id]) or not peer.has_leader
-    if is_spared or peer.record is None:
+    if is_spared(exemptions, peer.cluster_id, has_had_leader=has_had_leader) or peer.record is None:
         return Verdict.GO_ON
     is_replaced = peer.record.names(own.history) or continues_snapshot(own, peer.record)
-    return Verdict.FENCE if is_replaced else Verdict.GO_ON
+    return Verdict.FENCE if is_replaced and peer.has_leader else Verdict.GO_ON
 
 
 def continues_snapshot(own: MemberReport, record: Record) -> bool:
@@ -99,15 +98,9 @@ def find_successors(history: History, archived: Iterable[ArchivedCluster]) -> li
     return [cluster for cluster in archived if any(map(history.is_same, cluster.replaced))]
 
 
-def is_fenced_by_archive(
-    exemptions: Exemptions, successor: ArchivedCluster, *, has_had_leader: bool, has_replica_flags: bool
-) -> bool:
-    """Decide about a member that has found a successor in the archive.
-
-    The archive does not show that the successor still runs, and a clone can write to it. So it fences only
-    members that are set up for two sites, where a cut link can hide the successor.
-    """
-    return has_replica_flags and not (has_had_leader or exemptions.cover([successor.history.cluster_id]))
+def is_spared(exemptions: Exemptions, cluster_id: int, *, has_had_leader: bool) -> bool:
+    """Return whether a successor cannot fence a member, whether a peer shows it or the archive."""
+    return has_had_leader or exemptions.cover([cluster_id])
 
 
 def is_stranded(member: MemberReport) -> bool:

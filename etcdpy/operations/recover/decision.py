@@ -127,7 +127,7 @@ def is_superseded(old: Facts, recovered: Facts, record: Record) -> bool:
 
     `recovered` is the result of that recovery, and `record` is what it has noted there.
     """
-    kept = [log for log in record.logs if log.is_kept and log.history.cluster_id == old.cluster_id]
+    kept = [log for log in record.kept_logs if log.history.cluster_id == old.cluster_id]
     is_known = not old.is_end_unknown and old.revision is not None and old.revision <= record.revision
     return bool(kept) and is_known and is_read(old.tail, kept) and not recovered.damage
 

@@ -100,7 +100,10 @@ class StoppedMember:
             check_stopped(current.members.urls)
         name = find_copy(self.name, holdings, target)
         announce(self.name, current)
-        self._overrule(self.exchange.log_of(name), recovered)
+        # The undo of `--set-aside` must not let a member serve beside a successor that is still running.
+        if target != files.read_set_aside(self.layout).kept_name:
+            self._overrule(self.exchange.log_of(name), recovered)
+        wal.remove_file(wal.RealFiles(), self.exchange.log_of(name) / FENCED_NAME)
         kept_name = self.exchange.new_kept_name()
         self.exchange.go_back(name, kept_name, self._digest)
         files.remove_set_aside(wal.RealFiles(), self.layout)

@@ -5,27 +5,22 @@ learners and members without data cannot go on by themselves. The first start ch
 certificate that this command lacks.
 """
 
-import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.api.peer.addresses import CONNECT_TIMEOUT_S, find_listening
-from etcdpy.foundation import threads
-from etcdpy.net.http1.client import HttpClient
+from etcdpy.api.peer.addresses import find_listening
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import RaftError
 from etcdpy.raft.messages import ConfChangeType, EntryType
-from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
 from etcdpy.state.cluster.ids import parse_id
-from etcdpy.state.cluster.member import decode_context, decode_member
+from etcdpy.state.cluster.member import MemberRecord, decode_context, decode_member
 from etcdpy.state.cluster.urls import Url, valid_urls
 from etcdpy.storage.backend import Bucket
 lazy from etcdpy.raft.messages import Entry
-lazy from etcdpy.state.cluster.member import MemberRecord
 lazy from etcdpy.state.cluster.v2_format import ClusterState
 lazy from etcdpy.state.mvcc.key_index import Row
 
@@ -98,28 +93,14 @@ def check_voters_stopped(clusters: Iterable[OldMembers]) -> None:
         for member_id in members.peer_urls.keys() - members.learners
         for url in valid_urls(members.peer_urls[member_id])
     }
-    listening = find_listening(voters).split(", ")
-    check_stopped(url for url in voters if url in listening and not _is_waiting(url, voters[url]))
+    listening = valid_urls(find_listening(voters).split(", "))
+    check_stopped(url for url in listening if not _is_waiting(url, voters[url]))
 
 
 def _is_waiting(peer_url: Url, client_urls: Iterable[str]) -> bool:
-    """Return whether the member at a peer URL has no data, and waits for a cluster to join."""
-    if not peer_url.is_secure:
-        return threads.start(lambda: asyncio.run(_fetch_stage(peer_url))).result() is Stage.EMPTY
-    # That question needs a certificate. But a member with data opens its client port even without a quorum.
+    """A member without data opens only its peer port. One with data accepts clients even without a quorum."""
     reachable = [url for url in valid_urls(client_urls) if peer_url.is_local or not url.is_local]
     return bool(reachable) and not find_listening(reachable)
-
-
-async def _fetch_stage(peer_url: str) -> Stage:
-    client = HttpClient()
-    try:
-        response = await client.request("GET", peer_url, FOUNDING_PATH, seconds=CONNECT_TIMEOUT_S)
-    except OSError:
-        return Stage.USED
-    finally:
-        await client.close()
-    return FoundingReport.from_response(response.status, response.body).stage
 
 
 def check_stopped(peer_urls: Iterable[str]) -> None:

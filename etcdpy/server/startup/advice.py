@@ -141,15 +141,14 @@ def still_running(evidence: str, revision: int) -> str:
     )
 
 
-def learners_ahead(evidence: str, revision: int, data_dir: Path, wal_dir: Path) -> str:
+def learners_ahead(evidence: str, revision: int) -> str:
     """Return the error of a recovered member whose only obstacle is learners that may have further writes."""
-    own = directory_flags(data_dir.absolute(), wal_dir.absolute())
     return (
         f"this member was recovered from data at revision {revision}, but replicas are running that may have "
         f"further writes: {evidence}. Nothing was changed. To keep those writes, stop this member and the "
         f"replica with the highest revision. There, run `{_RECOVER} DIR --data-dir=DIR --in-place`, and "
-        f"start it. Here, run `{_RECOVER} {own} --set-aside`, and start this member with --join. To go on "
-        f"without those writes, stop the named replicas, and start this member again. {SEE_RECOVERY}"
+        f"start it. Here, run `{_RECOVER} --data-dir=DIR --set-aside`, and start this member with --join. "
+        f"To give those writes up, stop the named replicas, and start this member again. {SEE_RECOVERY}"
     )
 
 

@@ -12,6 +12,7 @@ from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable
 from etcdpy.server.startup.crash_note import CrashNote
+from etcdpy.server.startup.fence import EXEMPTIONS_NAME
 from tests.commands.utl.conftest import Utl
 from tests.commands.utl.outages import stored_keys
 
@@ -21,7 +22,8 @@ STEPS = ("rename", "mkdir", "unlink", "rmdir", "fsync")
 
 def files_of(*directories):
     paths = [path for directory in directories for path in directory.glob("*") if path.is_file()]
-    return {path.name: path.read_bytes() for path in paths}
+    # `--go-back` adds its exemptions before it moves the data.
+    return {path.name: path.read_bytes() for path in paths if EXEMPTIONS_NAME not in path.name}
 
 
 class Volumes:

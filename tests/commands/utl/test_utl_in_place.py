@@ -17,11 +17,13 @@ from etcdpy.operations.backup.store import open_store
 from etcdpy.operations.fencing.files import (
     SetAside,
     is_set_aside,
+    read_exemptions,
     read_notes,
     read_set_aside,
     write_set_aside,
 )
 from etcdpy.operations.fencing.records import History, LogTail
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.offline.backup_file import open_backup
 from etcdpy.operations.offline.data_directory import resolve_layout
@@ -29,15 +31,18 @@ from etcdpy.operations.offline.new_member import write_new_member
 from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
 from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.operations.recover import recovery
+from etcdpy.operations.recover.old_members import OldMembers, check_voters_stopped
 from etcdpy.operations.recover.report import RecoveryReport
 from etcdpy.operations.recover.scope import REQUEST_IDS_MAX
+from etcdpy.operations.recover.snapshot import SnapshotSource
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import ConfChange, ConfChangeRemoveNode
 from etcdpy.proto.rpc_pb2 import PutRequest
-from etcdpy.raft.messages import EntryType
+from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.requests import encode_request
 from etcdpy.server.member.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable, lock_data_directory
+from etcdpy.state.cluster.member import MemberRecord
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.testing.ports import free_ports
@@ -229,6 +234,49 @@ def test_a_running_member_is_refused(utl, data, ports):
         clone = in_place(utl, "other", *NEW_MEMBER)
         assert (clone["fenced_members"], "It is not fenced" in clone["warnings"][0]) == ([], True)
         assert in_place(utl, "other", "--name=m1", "--skip-peer-check")["name"] == "m1"
+
+
+def test_a_recovery_from_only_a_snapshot_notes_whom_it_fences(utl, data):
+    members = OldMembers({7}, {7: ("http://127.0.0.1:1",)})
+    shutil.rmtree(data / "member")
+    with patch.object(SnapshotSource, "read_members", lambda *_: members):
+        result = in_place(utl, "file", *NEW_MEMBER, "--new-disk")
+    (mark,) = read_notes(data / "member/wal", int(result["cluster_id"], 16)).record.snapshots
+    assert mark.next_revision == result["new_revision"]
+
+
+@pytest.mark.parametrize("is_undo", [False, True])
+def test_going_back_exempts_from_successors_but_the_undo_of_setting_aside_does_not(utl, data, is_undo):
+    if is_undo:
+        utl.run_ok("recover", "--data-dir=data", "--set-aside")
+    else:
+        in_place(utl, "data")
+    in_place(utl, f"--go-back={next(data.glob('member.before*')).name}")
+    exemptions = read_exemptions(data / "member/wal")
+    assert (exemptions.is_overruling, bool(exemptions.overruled)) == (not is_undo, not is_undo)
+
+
+def test_only_a_voter_that_may_have_data_stops_a_recovery(ports):
+    peer_url, client_url = (f"http://127.0.0.1:{port}" for port in ports)
+
+    def is_refused(*, entries=(), **fields):
+        members = OldMembers()
+        members.add_members([MemberRecord(7, (peer_url,), **fields)])
+        members.add_entries(entries)
+        try:
+            check_voters_stopped([members])
+        except CommandError:
+            return True
+        return False
+
+    promotion = ConfChange(node_id=7, context=b'{"id":7,"isPromote":true}').SerializeToString()
+    with socket.create_server(("127.0.0.1", ports[0])):
+        assert is_refused()
+        assert not is_refused(is_learner=True)
+        assert is_refused(is_learner=True, entries=[Entry(1, 1, EntryType.CONF_CHANGE, promotion)])
+        assert not is_refused(client_urls=(client_url,))
+        with socket.create_server(("127.0.0.1", ports[1])):
+            assert is_refused(client_urls=(client_url,))
 
 
 def test_a_member_that_starts_during_the_recovery_is_refused(utl, data, ports):

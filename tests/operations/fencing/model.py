@@ -6,137 +6,20 @@ and about which clusters have met, and checks each fence and each election again
 """
 
 from copy import copy
-from dataclasses import dataclass, replace
-from functools import cached_property
+from dataclasses import replace
 from itertools import combinations
-from typing import NamedTuple
 
-from etcdpy.operations.fencing import codec, rule
-from etcdpy.operations.fencing.records import (
-    UNKNOWN_HISTORY,
-    Exemptions,
-    History,
-    LogTail,
-    MemberReport,
-    Record,
-)
-from etcdpy.operations.fencing.rule import Verdict
-
-ORIGINAL = 1  # recovered clusters have higher ids, and unrelated ones have negative ids
-BUMP = 1000
-NO_EXEMPTIONS = Exemptions()
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, ArchivedCluster, History, Record, SnapshotMark
+from tests.operations.fencing.model_data import BUMP, NO_EXEMPTIONS, ORIGINAL, Data, Entry, Violation
+from tests.operations.fencing.model_guards import Guards
 
 
-class Violation(Exception):
-    """A broken promise. The first argument is its kind."""
-
-
-class Entry(NamedTuple):
-    """An acknowledged write, or the request with which a member publishes after an election."""
-
-    id: int
-    term: int
-    is_write: bool
-
-
-class Settings(NamedTuple):
-    """What varies between runs.
-
-    Attributes:
-        archive_lag: how many entries the archive lacks; None if the members have no archive.
-        elects_first: whether running members elect a leader before they notice other clusters, as they may
-            after a partition. A member that starts always asks first.
-        restarts: whether a service manager starts a member again until the operator stops it.
-        described: how many entries at the end of a log have known contents.
-    """
-
-    archive_lag: int | None = None
-    elects_first: bool = False
-    restarts: bool = False
-    described: int = 100
-
-
-@dataclass(frozen=True)
-class Data:
-    """The data of one member.
-
-    Attributes:
-        members: the member id on each host.
-        base: the writes that a restore or a recovery has taken from its source.
-        origin: tells restores apart; 0 after a bootstrap.
-        replaced: the truth about which cluster ids a recovery has replaced.
-        is_copy: the truth about whether that recovery had `--skip-peer-check`.
-        learners: the hosts of the members that do not vote.
-        gave_way: whether this recovered member is fenced.
-        fenced_by: the clusters that have fenced this old member.
-        served_beside: the truth about the successors beside which this member knows its cluster to serve.
-        preferred_to: the truth about the clusters whose fence the operator has removed.
-    """
-
-    cluster: int
-    member_id: int
-    members: dict
-    base: frozenset = frozenset()
-    first_revision: int = 1
-    origin: int = 0
-    log: tuple = ()
-    record: Record | None = None
-    replaced: frozenset = frozenset()
-    is_copy: bool = False
-    learners: frozenset = frozenset()
-    gave_way: bool = False
-    fenced_by: frozenset = frozenset()
-    exemptions: Exemptions = NO_EXEMPTIONS
-    served_beside: frozenset = frozenset()
-    preferred_to: frozenset = frozenset()
-
-    @property
-    def is_fenced(self):
-        return self.gave_way or bool(self.fenced_by)
-
-    @cached_property
-    def voters(self):
-        return self.members.keys() - self.learners
-
-    @cached_property
-    def history(self):
-        return History(self.cluster, self.log[0].id if self.log else 0)
-
-    @property
-    def own_writes(self):
-        return {entry.id for entry in self.log if entry.is_write}
-
-    @property
-    def writes(self):
-        return self.base | self.own_writes
-
-    @property
-    def revision(self):
-        return self.first_revision + len(self.own_writes)
-
-    def tail(self, described):
-        """The first entry is that of the bootstrap, or the snapshot of a restore."""
-        entries = dict(enumerate(self.log, 2))
-        first_index = max(2 if self.origin else 1, len(self.log) + 2 - described)
-        writes = {
-            index: entry.id for index, entry in entries.items() if entry.is_write and index >= first_index
-        }
-        terms = {1: 1} | {entry.term: index for index, entry in entries.items()}
-        members = frozenset(self.members.values())
-        return LogTail(self.history, first_index, writes, len(self.log) + 1, terms, members)
-
-    def accepts(self, other):
-        """Return whether Raft messages pass between two members."""
-        if self.log and other.log:
-            return self.history == other.history
-        return (self.cluster, self.origin) == (other.cluster, other.origin)
-
-
-class World:
+class World(Guards):
     """A healthy cluster with one write and a snapshot. The methods up to `finish` are the steps.
 
     Attributes:
-        sites: the hosts of the first voters, and those of the read replicas.
+        sites: the hosts of the first voters, and those of the read replicas. With two sites, all members have
+            a replica's flags, and `--join` lists all hosts.
         starting: the hosts that have started in this step.
         splits: the pairs of a history and a successor beside which it has served.
         enabled: the hosts that the operator has started and not stopped.
@@ -144,6 +27,7 @@ class World:
         errors: why the last start of each host has failed, and the hosts that its error names.
         reported: the writes that `recover` has reported as left out.
         contacts: the pairs of hosts of which the first reports the second.
+        strays: the timelines of drills and clones, and whether each is a drill's.
     """
 
     def __init__(self, size, settings, replicas=0):
@@ -165,6 +49,8 @@ class World:
         self.leaders = {}
         self.errors = {}
         self.archive = {}
+        self.strays = ()
+        self.is_archive_down = False
         self.start(*self.sites[0])
         self._settle()
         for host in self.sites[1]:
@@ -195,6 +81,8 @@ class World:
         steps += [("start", *hosts) for hosts in groups]
         steps += [("restore", *hosts) for hosts in groups if hosts[-1] in self.sites[0]]
         steps += [("promote", host) for host in self.leaders if self._can_promote(host)]
+        if self.sites[1]:
+            steps += self._steps_of_sites(writers)
         for site, hosts in enumerate(self.sites if self.sites[1] else ()):
             steps += [("power_cut", site)] * (not self.running.isdisjoint(hosts))
             steps += [("power_on", site)] * (not self.running.issuperset(hosts))
@@ -215,6 +103,19 @@ class World:
             elif not self.data[host]:
                 steps += [("join", host, leader) for leader in writers if self._can_join(host, leader)]
         return steps
+
+    def _steps_of_sites(self, writers):
+        steps = [("follow", host) for host in self.running if self._leader_to_follow(host) is not None]
+        for leader in filter(self._is_ours, writers):
+            data = self.data[leader]
+            followers = self._followers(leader)
+            steps += [("remove", host, leader) for host in data.learners if host not in followers]
+            if len(data.voters) > 1 and data.voters <= set(followers):
+                steps += [("demote", host) for host in data.voters]
+            steps += [(kind, leader) for kind in ("drill", "clone")] * (
+                bool(self.archive) and not self.strays
+            )
+        return steps + [("toggle_archive",)] * bool(self.archive)
 
     # The steps.
 
@@ -291,6 +192,22 @@ class World:
         """`--skip-peer-check`, with which a member's own data can be recovered beside its running cluster."""
         self.recover(host, host, is_copy=True)
 
+    def clone(self, host, *, is_copy=False):
+        """Recover a copy of a member's disk in place, in another network. It uploads, and is never met."""
+        elsewhere = self.after(("stop", *self.running))
+        elsewhere.recover(host, host, is_copy=is_copy)
+        self.last_id = elsewhere.last_id
+        data = elsewhere.data[host]
+        timeline = ArchivedCluster("", History(data.cluster, self._new_id()), frozenset(data.record.named))
+        self.strays += ((timeline, is_copy),)
+
+    def drill(self, host):
+        self.clone(host, is_copy=True)
+
+    def toggle_archive(self):
+        """Make the archive unreadable for the guards, or readable again."""
+        self.is_archive_down = not self.is_archive_down
+
     def recover(self, host, source, *, is_copy=False):
         """Report what the result lacks of the source and of the exchanged data, and record those as read."""
         self.enabled -= {host}
@@ -302,10 +219,21 @@ class World:
         earlier = [data.record if is_copy else data.record.in_force for data in named if data.record]
         histories = {data.history for data in named}.union(*(record.histories for record in earlier))
         member_ids = {member_id for data in named for member_id in data.members.values()}
+        revision = max(data.revision for data in (read, *self._own_data(host))) + BUMP
+        snapshots = [mark for record in earlier for mark in record.snapshots]
+        past = frozenset().union(*(data.snapshot_revisions for data in named if is_copy or not data.is_copy))
         if source == "snapshot" and member_ids.isdisjoint(read.members.values()):
             histories.add(UNKNOWN_HISTORY)
-        logs = [data.tail(self.settings.described) for data in named]
-        logs += [log for data in named if data.record for log in data.record.logs]
+            snapshots.append(SnapshotMark(frozenset(read.members.values()), read.last_index, revision))
+            past |= {revision}
+        logs = []
+        for data in named:
+            is_kept = source != "point in time" and data.writes <= chosen.writes
+            logs.append(replace(data.tail(self.settings.described), is_kept=is_kept))
+            logs += [
+                replace(log, is_kept=log.is_kept and is_kept)
+                for log in (data.record.logs if data.record else ())
+            ]
         urls = {str(member) for data in (read, *own) for member in data.members}
         record = Record(
             revision=chosen.revision,
@@ -317,15 +245,25 @@ class World:
                 read.members.values(), *(old.member_ids for old in earlier)
             ),
             only_reports=is_copy,
+            snapshots=tuple(snapshots),
         )
         inherited = [data.replaced for data in (read, *own) if is_copy or not data.is_copy]
         replaced = frozenset(data.cluster for data in (read, *own)).union(*inherited)
-        revision = max(data.revision for data in (read, *self._own_data(host))) + BUMP
         self._keep(host)
         self.marked -= {host}
         new_id = self._new_id()
         self.data[host] = Data(
-            new_id, new_id, {host: new_id}, chosen.writes, revision, new_id, (), record, replaced, is_copy
+            new_id,
+            new_id,
+            {host: new_id},
+            chosen.writes,
+            revision,
+            new_id,
+            (),
+            record,
+            replaced,
+            is_copy,
+            snapshot_revisions=past,
         )
 
     def set_aside(self, host):
@@ -336,10 +274,11 @@ class World:
     def join(self, host, leader):
         new_id = self._new_id()
         members = {**self.data[leader].members, host: new_id}
-        learners = self.data[leader].learners.union({host}.intersection(self.sites[1]))
+        learners = self.data[leader].learners.union([host] if self.sites[1] else [])
         for follower in self._followers(leader):
             self._change(follower, members=members, learners=learners)
         own = {"member_id": new_id, "exemptions": NO_EXEMPTIONS, "preferred_to": frozenset()}
+        own["rejected_timelines"] = frozenset()
         self.data[host] = replace(self.data[leader], **own)
         self.starting |= {host}
         self.marked -= {host}
@@ -353,14 +292,39 @@ class World:
         for follower in self._followers(leader):
             self._change(follower, learners=learners)
 
+    def remove(self, host, leader):
+        data = self.data[leader]
+        members = {other: member_id for other, member_id in data.members.items() if other != host}
+        for follower in self._followers(leader):
+            self._change(follower, members=members, learners=data.learners - {host})
+
+    def demote(self, host):
+        """Let a voter remove itself, and join as a replica. It deletes its old data when it has caught up."""
+        followers = self._followers(self.leaders[host])
+        leader = min(self.data[host].voters - {host})
+        self.remove(host, self.leaders[host])
+        self.leaders |= dict.fromkeys(followers, leader)
+        self._exit([host])
+        self.join(host, leader)
+
+    def follow(self, host):
+        leader = self._leader_to_follow(host)
+        self._exit([host])
+        self._keep(host)
+        self.join(host, leader)
+
     def go_back(self, host, cluster):
         (data,) = (data for data in self._own_data(host) if data.cluster == cluster)
+        known = data.fenced_by.union(other.cluster for other in self._own_data(host) if other.record)
         if data is not self.data[host]:
             self.copies[host] = tuple(other for other in self.copies[host] if other is not data)
             self._keep(host)
-        else:
-            exemptions = data.exemptions._replace(overruled=data.exemptions.overruled | data.fenced_by)
-            data = replace(data, exemptions=exemptions, preferred_to=data.preferred_to | data.fenced_by)
+        data = replace(
+            data,
+            exemptions=data.exemptions.with_overruled(known, is_overruling=True),
+            preferred_to=data.preferred_to | known,
+            rejected_timelines=frozenset(cluster.history.cluster_id for cluster, _ in self._timelines()),
+        )
         self.enabled -= {host}
         self.marked -= {host}
         self.data[host] = replace(data, gave_way=False, fenced_by=frozenset())
@@ -397,8 +361,7 @@ class World:
             or set(data.members.values()) & set(source.members.values())
         ]
 
-    def _is_listening(self, host, datas):
-        others = {other for data in datas for other in data.members}
+    def _is_listening(self, host, others):
         return any(self._reaches(host, other) for other in others & self.running)
 
     def _sources(self, host):
@@ -413,7 +376,7 @@ class World:
             name
             for name, data in read.items()
             if (host in data.members or any(old.cluster == data.cluster for old in own[name]))
-            and not self._is_listening(host, [*own[name], data])
+            and not self._is_listening(host, {other for old in (*own[name], data) for other in old.voters})
         ]
 
     def _read_source(self, source):
@@ -441,14 +404,19 @@ class World:
         }
         if not current:
             return sorted(unique)
-        others = set() if self._is_listening(host, [current]) else unique - {current.cluster}
-        return sorted(others | (unique & {current.cluster} if current.is_fenced else set()))
+        others = set() if self._is_listening(host, set(current.members)) else unique - {current.cluster}
+        return sorted(others | (unique & {current.cluster} if current.is_fenced or self.sites[1] else set()))
 
     def _can_join(self, host, leader):
         voters = self.data[leader].voters - {host}
         return (
             self._is_ours(leader) and self._reaches(host, leader) and voters <= set(self._followers(leader))
         )
+
+    def _leader_to_follow(self, host):
+        cluster = self._choose_successor(host)
+        leaders = (leader for leader in self.leaders.values() if self.data[leader].cluster == cluster)
+        return next((leader for leader in leaders if self._can_join(host, leader)), None)
 
     def _can_promote(self, host):
         leader = self.leaders[host]
@@ -568,158 +536,8 @@ class World:
             self._ask(self.running)
             self._elect()
         self._check_nobody_is_kept_down()
-
-    # Fencing.
-
-    @property
-    def abstaining(self):
-        return {host for host in self.running if self.data[host].fenced_by}
-
-    def _stop_empty_founders(self):
-        for host in self.running:
-            data = self.data[host]
-            if not (data.log or data.origin) and any(
-                self.data[other].origin for other in self._dialled(host)
-            ):
-                self._refuse(host, ("beside a restore",))
-
-    def _report(self, host):
-        data = self.data[host]
-        return MemberReport(
-            data.history,
-            data.member_id,
-            revision=data.revision,
-            has_leader=host in self.leaders,
-            record=data.record,
-            outlived=data.exemptions.outlived,
-        )
-
-    def _received(self, host):
-        return codec.load_report(codec.dump_report(self._report(host)))
-
-    def _check_premise(self, host):
-        data = self.data[host]
-        others = self._dialled(host, map(int, data.record.peer_urls))
-        verdicts = {
-            other: rule.check_premise(data.cluster, data.record, self._received(other)) for other in others
-        }
-        named = [other for other, verdict in verdicts.items() if verdict is not Verdict.GO_ON]
-        if unrelated := [other for other in named if not self._is_ours(other)]:
-            raise Violation("unrelated", f"host {host} does not start because of {unrelated}")
-        copies = [other for other in named if self.data[other].is_copy]
-        if copies := [other for other in copies if self.data[other].cluster not in data.replaced]:
-            raise Violation("copy", f"host {host} does not start because of the copies {copies}")
-        revisions = {str(timeline): end.revision for timeline, end in self.archive.items()}
-        if Verdict.FENCE in verdicts.values() or rule.find_grown_timeline(data.record, revisions):
-            return ("gave way",)
-        return ("refused", *named) if named else ()
-
-    def _ask(self, hosts):
-        """Let members ask the recovered members that they dial. One that starts or is fenced asks all."""
-        contacts = set()
-        has_recovered = any(
-            self.data[host].record or self.data[host].exemptions.outlived for host in self.running
-        )
-        for host in sorted(hosts & self.running) if has_recovered else ():
-            data = self.data[host]
-            others = {other: self.data[other] for other in self._dialled(host)}
-            if host in self.starting or data.fenced_by:
-                peers = [self._received(other) for other in others if others[other].exemptions.outlived]
-                self._outlive(host, rule.outlived_by_peers(data.history, peers))
-            for other in others:
-                if others[other].record and others[other].cluster != data.cluster:
-                    report = self._received(other)
-                    self._judge(host, other, report)
-                    if rule.are_rivals(self._report(host), report):
-                        contacts |= {(host, other), (other, host)}
-            if host in self.leaders:
-                self._witness(host, {others[other].cluster for other in self._successors(host)})
-        self.contacts = frozenset(contacts)
-
-    def _judge(self, host, other, report):
-        data = self.data[host]
-        verdict = rule.check_old_member(
-            data.history, data.exemptions, report, has_had_leader=host in self.served
-        )
-        if verdict is Verdict.FENCE and report.cluster_id not in data.fenced_by:
-            self._check_fence(host, other)
-            self._change(host, fenced_by=data.fenced_by | {report.cluster_id})
-        elif host in self.leaders and rule.is_successor(data.history, report):
-            self._outlive(host, {report.cluster_id})
-
-    def _check_fence(self, host, other):
-        data = self.data[host]
-        successor = self.data[other]
-        if host in self.served:
-            raise Violation("stopped", f"host {host} has had a leader, and is fenced")
-        if successor.is_copy:
-            raise Violation("copy", f"the copy on host {other} fences host {host}")
-        if other not in self._successors(host):
-            raise Violation(
-                "unrelated", f"host {other} fences host {host}, whose cluster it has not replaced"
-            )
-        lacking = data.writes - successor.writes - self.reported
-        if len(lacking) > rule.count_unread(data.tail(self.settings.described), successor.record.logs):
-            raise Violation(
-                "silent", f"fenced host {host} does not count all of the writes {sorted(lacking)}"
-            )
-
-    def _outlive(self, host, clusters):
-        data = self.data[host]
-        if data.fenced_by or not clusters <= data.exemptions.outlived:
-            exemptions = data.exemptions._replace(outlived=data.exemptions.outlived | clusters)
-            fenced_by = frozenset() if exemptions.cover(data.fenced_by) else data.fenced_by
-            self._change(host, exemptions=exemptions, fenced_by=fenced_by)
-
-    def _refuse(self, host, error):
-        if host in self.served:
-            raise Violation("stopped", f"host {host} has had a leader, and is stopped: {error}")
-        if error == ("gave way",):
-            self._change(host, gave_way=True)
-        self.errors[host] = error
-        self._exit([host])
-
-    # The truth.
-
-    def _successors(self, host):
-        """Return the hosts that a member dials, and whose cluster has begun to replace its own."""
-        history = self.data[host].history
-        found = {other: self.data[other] for other in self._dialled(host)}
-        return [
-            other
-            for other, data in found.items()
-            if data.record
-            and data.log
-            and not data.is_copy
-            and all(history)
-            and history in data.record.histories
-        ]
-
-    def _witness(self, host, clusters):
-        data = self.data[host]
-        if not clusters <= data.served_beside:
-            self.splits |= {(data.history, cluster) for cluster in clusters}
-            self._change(host, served_beside=data.served_beside | clusters)
-
-    def _is_returning(self, host):
-        """Return whether a starting member reaches a serving successor, and its own side is not in use."""
-        data = self.data[host]
-        serving = {self.data[other].cluster for other in self._successors(host) if other in self.leaders}
-        unopposed = {cluster for cluster in serving if (data.history, cluster) not in self.splits}
-        return host not in self.served and bool(unopposed - data.preferred_to)
-
-    def _check_nobody_is_kept_down(self):
-        abstaining = self.abstaining
-        for host in filter(self._can_win, self.running if abstaining else ()):
-            side = {other: self.data[other] for other in self._followers(host)}
-            served_beside = frozenset().union(*(data.served_beside for data in side.values()))
-            rightly = {
-                other for other, data in side.items() if data.fenced_by - served_beside - data.preferred_to
-            }
-            if self._can_win(host, without=rightly):
-                raise Violation(
-                    "kept down", f"hosts {sorted(side)} elect nobody, although their side is in use"
-                )
+        for host in self.running - self.leaders.keys() if self.sites[1] else ():
+            self._choose_successor(host)
 
     # The end.
 
@@ -730,14 +548,26 @@ class World:
         """Each side must report the recovered cluster that it dials. Otherwise doctor sees different ids."""
         for host in self.leaders:
             data = self.data[host]
+            for other in self._replaced_members(host):
+                if self.data[other].cluster in data.replaced and self._is_unreported(host, other):
+                    raise Violation("unreported", f"host {host} has replaced host {other}, which runs")
             for other in self._dialled(host):
                 replaced = self.data[other].replaced
                 is_rival = data.cluster != self.data[other].cluster and replaced & {
                     data.cluster,
                     *data.replaced,
                 }
-                if is_rival and (host, other) not in self.contacts:
+                if is_rival and self._is_unreported(host, other):
                     raise Violation("unreported", f"host {host} serves beside host {other}")
+
+    def _is_unreported(self, host, other):
+        """A recovery from only a snapshot cannot recognise the members that have joined since."""
+        pair = (self.data[host], self.data[other])
+        is_unknown = any(
+            new.snapshot_revisions and old.member_id not in new.record.member_ids
+            for new, old in (pair, pair[::-1])
+        )
+        return (host, other) not in self.contacts and not is_unknown
 
     def _follow_advice(self):
         """Do what the error of a refused start says. Otherwise follow doctor's remedy for a lost quorum."""

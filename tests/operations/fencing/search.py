@@ -5,7 +5,8 @@ import random
 import sys
 from collections import Counter
 
-from tests.operations.fencing.model import Settings, Violation, World
+from tests.operations.fencing.model import World
+from tests.operations.fencing.model_data import Settings, Violation
 
 # The searches begin after each of these, because a recovery needs an outage.
 OUTAGES = (
@@ -32,11 +33,37 @@ def outages_of_sites(replica):
     return ((), lag, (*lag, ("power_cut", 0), ("heal",), *fail_over), (*lag, *fail_over))
 
 
+def outages_beside_replicas(voters, replicas):
+    """Return outages for random runs, in which the other replicas keep running during a failover."""
+    best = voters
+    fail_over = (("stop", best), ("recover", best, best), ("start", best))
+    outages = [
+        (("power_cut", 0),),
+        (("power_cut", 0), *fail_over),
+        (("cut_link",), ("remove", best, 0), ("power_cut", 0), *fail_over, ("heal",)),
+        (("partition", best), ("write", 0), ("power_cut", 0), ("heal",), *fail_over[:2]),
+        (
+            ("power_cut", 0),
+            ("stop", best),
+            ("lose_disk", best),
+            ("recover", best, "snapshot"),
+            ("start", best),
+        ),
+        (*switchover(range(voters, voters + replicas), range(voters)), ("power_cut", 1)),
+    ]
+    return tuple(outages) if replicas else ()
+
+
+def switchover(replicas, voters):
+    return (*(("promote", host) for host in replicas), *(("demote", host) for host in voters))
+
+
 # By the numbers of voters and of read replicas.
 LAYOUTS = {
     (3, 0): OUTAGES,
     (5, 0): OUTAGES_OF_FIVE,
     (1, 1): outages_of_sites(1),
+    (1, 2): (),
     (3, 3): outages_of_sites(3),
 }
 # A partition has to last for several steps, or neither side gets far.
@@ -53,6 +80,8 @@ WEIGHTS = {
     "reuse": 0.3,
     "force": 0.3,
     "make_copy": 0.5,
+    "follow": 4,
+    "toggle_archive": 0.5,
 }
 SETTINGS = (
     Settings(),
@@ -87,7 +116,7 @@ class Search:
         rng = random.Random(seed)
         for _ in range(count):
             settings = Settings(*map(rng.choice, ([None, 0, 1], [False, True], [False, True], [0, 1, 100])))
-            steps = rng.choice(LAYOUTS[layout])
+            steps = rng.choice(LAYOUTS[layout] + outages_beside_replicas(*layout))
             world = self._begin(layout, settings, steps)
             while world is not None and len(steps) < length:
                 steps += (random_step(world.possible_steps(), rng),)

@@ -140,7 +140,7 @@ def test_an_old_member_with_a_wrong_clock_does_not_stop_it(site):
 
 
 @pytest.mark.release
-def test_silent_old_urls_do_not_keep_it_from_serving_and_are_not_dialled_again(site):
+def test_silent_old_urls_do_not_keep_it_from_serving_and_delay_no_later_start(site):
     recovered, *others = site.members
     site.kill_all()
     site.recover(recovered)

@@ -12,7 +12,8 @@ from etcdpy.client import Client, EtcdError, prefix
 from etcdpy.testing import namespaces
 from etcdpy.testing.firewall import Partition
 from tests.operations.fencing.hosts import PATIENT, REPORTED, Site
-from tests.operations.fencing.model import ORIGINAL, Settings, World
+from tests.operations.fencing.model import World
+from tests.operations.fencing.model_data import ORIGINAL, Settings
 from tests.operations.fencing.search import OUTAGES, random_step
 from tests.support.tiers import needs
 from tests.support.waiting import eventually

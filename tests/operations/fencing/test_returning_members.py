@@ -183,16 +183,17 @@ def test_an_archive_as_the_only_source_fences_them(tmp_path, flags, capsys):
 
 
 @pytest.mark.release
-def test_a_snapshot_as_the_only_source_fences_nobody_but_is_reported(site):
+def test_a_snapshot_as_the_only_source_fences_the_members_that_it_lists(site):
     recovered, *old = site.members
     with site.connect(recovered) as client:
         client.save_snapshot(site.directory / "snapshot")
+    site.write(recovered, "later")
+    assert [site.count(member, "later") for member in old] == [1, 1]
     site.kill_all()
     site.lose_data(recovered)
     recover_and_serve(site, recovered, site.directory / "snapshot", site.initial(recovered))
-    site.serve(*old)
-    for member in site.members:
-        site.wait_for(member, SPLIT_BRAIN)
+    site.boot(*old, command=PATIENT)
+    site.check_fenced(*old)
 
 
 @pytest.mark.release

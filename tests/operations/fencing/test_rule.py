@@ -16,6 +16,7 @@ from etcdpy.operations.fencing.records import (
     LogTail,
     MemberReport,
     Record,
+    SnapshotMark,
 )
 from etcdpy.operations.fencing.rule import Verdict
 from etcdpy.storage import wal
@@ -25,7 +26,12 @@ NEW_ID = 2
 # The recovery has read 100 entries. It names the writes among the last ten.
 READ = LogTail(OLD, 91, {92: 192, 95: 195, 100: 200}, 98, {2: 60, 3: 100}, frozenset({1, 2, 3}))
 RECORD = Record(50, frozenset({OLD}), (READ,), ("http://old:2380",), {"timeline": 50}, READ.members)
-OF_SNAPSHOT = Record(50, frozenset({UNKNOWN_HISTORY}), member_ids=READ.members)
+OF_SNAPSHOT = Record(
+    50,
+    frozenset({UNKNOWN_HISTORY}),
+    member_ids=READ.members,
+    snapshots=(SnapshotMark(READ.members, 100, 10**8),),
+)
 LEADING = MemberReport(OLD, 2, "m2", ("http://old:2380",), revision=50, has_leader=True)
 RECOVERED = MemberReport(
     History(NEW_ID, 6), 9, revision=10**9, has_leader=True, is_restored=True, record=RECORD
@@ -88,13 +94,16 @@ def test_only_a_timeline_that_was_read_and_has_grown_counts():
         pytest.param(tail(106, {}, {3: 105}), False, 5, id="a later snapshot"),
         pytest.param(tail(91, {95: 195, 100: 300}, {3: 100}), False, 1, id="another write at an index"),
         pytest.param(tail(91, {93: 300}, {3: 93}), False, 1, id="a write that the log lacks"),
-        pytest.param(tail(1, {70: 170}, {2: 70}), False, 0, id="beyond the known end of a term"),
+        pytest.param(
+            tail(1, {70: 170}, {2: 70}, committed=69), False, 0, id="beyond the known end of a term"
+        ),
+        pytest.param(tail(1, {20: 120}, {1: 20}, committed=20), True, 0, id="committed, in a forgotten term"),
         pytest.param(tail(1, {40: 140}, {2: 45}, members=frozenset({2})), False, 1, id="forced"),
         pytest.param(
             tail(1, {40: 140}, {2: 45}, members=frozenset({2, 4})), False, 1, id="forced, and grown"
         ),
-        pytest.param(tail(31, {40: 140}, {2: 45}, members=frozenset({1, 2})), False, 0, id="missed a join"),
-        pytest.param(tail(1, {40: 140}, {2: 45}, members=frozenset({1, 2, 4})), False, 0, id="was replaced"),
+        pytest.param(tail(31, {40: 140}, {2: 45}, members=frozenset({1, 2})), True, 0, id="missed a join"),
+        pytest.param(tail(1, {40: 140}, {2: 45}, members=frozenset({1, 2, 4})), True, 0, id="was replaced"),
         pytest.param(
             tail(91, {93: 300}, {3: 93}, members=frozenset({1, 2})), False, 1, id="missed one, ahead"
         ),
@@ -125,9 +134,8 @@ def test_entries_that_cannot_be_judged_match_no_others():
 def test_only_a_successor_with_a_leader_fences_and_only_a_member_that_has_had_none():
     def is_fenced(peer=RECOVERED, history=OLD, *, has_had_leader=False, **exempt):
         exemptions = Exemptions(**{name: frozenset({cluster_id}) for name, cluster_id in exempt.items()})
-        return (
-            rule.check_old_member(history, exemptions, peer, has_had_leader=has_had_leader) is Verdict.FENCE
-        )
+        own = MemberReport(history)
+        return rule.check_old_member(own, exemptions, peer, has_had_leader=has_had_leader) is Verdict.FENCE
 
     assert is_fenced()
     assert is_fenced(outlived=3, overruled=4)
@@ -140,9 +148,46 @@ def test_only_a_successor_with_a_leader_fences_and_only_a_member_that_has_had_no
     assert not is_fenced(history=History(1))
 
 
+@pytest.mark.parametrize(
+    ("changes", "verdict"),
+    [
+        pytest.param({}, Verdict.FENCE, id="a member of the snapshot"),
+        pytest.param({"member_id": 4}, Verdict.GO_ON, id="another member"),
+        pytest.param({"last_index": 99}, Verdict.GO_ON, id="a new bootstrap"),
+        pytest.param({"revision": 10**8}, Verdict.GO_ON, id="a later restore"),
+    ],
+)
+def test_a_snapshot_fences_only_members_that_can_have_continued_it(changes, verdict):
+    own = replace(LEADING, **{"last_index": 100} | changes)
+    for record, expected in (
+        (OF_SNAPSHOT, verdict),
+        (replace(OF_SNAPSHOT, only_reports=True), Verdict.GO_ON),
+    ):
+        peer = replace(RECOVERED, record=record)
+        assert rule.check_old_member(own, Exemptions(), peer, has_had_leader=False) is expected
+
+
+def test_a_replica_follows_only_one_serving_successor_that_has_kept_all_its_writes():
+    kept = replace(RECORD, logs=(replace(READ, is_kept=True),))
+    successor = replace(RECOVERED, record=kept)
+    replica = replace(LEADING, has_leader=False, is_learner=True, tail=READ)
+    none = Exemptions()
+    assert rule.choose_successor(replica, none, [successor, successor]) == NEW_ID
+    assert rule.check_premise(NEW_ID, kept, replica) is Verdict.GO_ON
+    ahead = tail(91, {100: 200, 101: 201}, {3: 101})
+    for changes in ({"is_learner": False}, {"has_leader": True}, {"tail": ahead}, {"tail": None}):
+        assert rule.choose_successor(replace(replica, **changes), none, [successor]) is None
+        assert rule.check_premise(NEW_ID, kept, replace(replica, **changes)) is not Verdict.GO_ON
+    for record in (RECORD, OF_SNAPSHOT, replace(kept, only_reports=True)):
+        assert rule.choose_successor(replica, none, [replace(successor, record=record)]) is None
+    assert rule.choose_successor(replica, none, [replace(successor, has_leader=False)]) is None
+    assert rule.choose_successor(replica, none, [successor, replace(SIBLING, record=kept)]) is None
+    assert rule.choose_successor(replica, Exemptions(overruled=frozenset({NEW_ID})), [successor]) is None
+
+
 def test_a_recovery_can_be_outlived_only_after_its_first_election():
-    assert rule.is_successor(OLD, replace(RECOVERED, has_leader=False))
-    assert not rule.is_successor(OLD, replace(RECOVERED, has_leader=False, history=History(NEW_ID)))
+    assert rule.may_succeed(OLD, replace(RECOVERED, has_leader=False))
+    assert not rule.may_succeed(OLD, replace(RECOVERED, has_leader=False, history=History(NEW_ID)))
 
 
 def test_only_a_peer_of_the_same_history_passes_on_what_it_has_outlived():
@@ -153,7 +198,7 @@ def test_only_a_peer_of_the_same_history_passes_on_what_it_has_outlived():
 def test_the_record_of_a_copy_is_reported_and_fences_nobody():
     copy = codec.load_report(codec.dump_report(replace(RECOVERED, record=OF_COPY)))
     assert copy.record == OF_COPY
-    assert rule.check_old_member(OLD, Exemptions(), copy, has_had_leader=False) is Verdict.GO_ON
+    assert rule.check_old_member(LEADING, Exemptions(), copy, has_had_leader=False) is Verdict.GO_ON
     assert rule.are_rivals(LEADING, copy)
 
 
@@ -189,7 +234,10 @@ def test_only_the_reports_about_contacts_read_a_clock():
 
 def test_a_report_arrives_unchanged():
     report = replace(RECOVERED, unread=3, record=replace(RECORD, logs=(replace(READ, is_kept=True),)))
-    report = replace(report, outlived=frozenset({7}), is_fenced=True)
+    report = replace(
+        report, outlived=frozenset({7}), is_fenced=True, is_learner=True, last_index=4, tail=READ
+    )
+    report = replace(report, record=replace(report.record, snapshots=OF_SNAPSHOT.snapshots))
     assert codec.load_report(codec.dump_report(report)) == report
 
 
