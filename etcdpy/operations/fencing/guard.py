@@ -66,9 +66,8 @@ class Guard:
         self._stored_exemptions = self._exemptions
         self._cause = self._fence.read()  # None unless this member is fenced
         self._has_asked_peers = False
-        self._has_replica_flags = bool(
-            self._member.config.join and self._member.config.learner_serves_clients
-        )
+        config = self._member.config
+        self._has_replica_flags = bool(config.join and config.learner_serves_clients)
         self._learned_urls: set[str] = set()  # see `add_peer_urls`
         self._rivals: dict[str, MemberReport] = {}  # the latest answers of other clusters, by URL
         self._archived: list[ArchivedCluster] | None = None  # None until the archive has answered
@@ -142,12 +141,11 @@ class Guard:
     def answer(self, body: bytes) -> bytes:
         other = codec.load_report(body)
         self._note(other)
-        own = self._report()
-        if rule.may_succeed(own.history, other):
+        if rule.may_succeed(self._report().history, other):
             self._outlive_if_serving(other.cluster_id)
         # A recovered member needs the log of a learner for its first start, when it has no history id yet.
         is_checked = other.record is not None and not other.history.history_id
-        return codec.dump_report(self._full_report() if is_checked else own)
+        return codec.dump_report(self._full_report() if is_checked else self._report())
 
     def called_by(self, cluster_id: int, member_id: int, peer_urls: str, *, is_leader: bool) -> None:
         if rule.replaces(self.record, MemberReport(History(cluster_id), member_id)):
@@ -194,24 +192,20 @@ class Guard:
     @property
     def _seeks_successor(self) -> bool:
         """Whether this member has a replica's flags, and could be fenced by a successor, or follow one."""
-        node = self._member.node
-        is_stranded = self._member.is_learner and not node.has_recent_leader
-        return self._has_replica_flags and (is_stranded or not node.has_had_leader)
+        is_new = not self._member.node.has_had_leader
+        return self._has_replica_flags and (is_new or rule.is_stranded(self._report()))
 
     def _advise(self) -> bool:
         """Log what the operator has to do about this member. Return whether there is anything."""
-        log = self._member.log
         if self._cause is not None:
-            log.error("fenced after a recovery", error=self._fence.explain(self._cause))
+            self._member.log.error("fenced after a recovery", error=self._fence.explain(self._cause))
         own = self._full_report()
-        serving = [
-            peer for peer in self._rivals.values() if peer.has_leader and rule.replaces(peer.record, own)
-        ]
+        serving = [new for new in self._rivals.values() if new.has_leader and rule.replaces(new.record, own)]
         if not (self._has_replica_flags and own.tail and serving) or self.successor_to_follow():
             return self._cause is not None
         obstacle = rule.find_obstacle(own, self._exemptions, serving[0]) or "another recovered one serves too"
         advice = cannot_follow(self._layout.data_dir, self._layout.wal_dir, serving[0].cluster_id, obstacle)
-        log.error("this read replica cannot follow a recovered cluster", error=advice)
+        self._member.log.error("this read replica cannot follow a recovered cluster", error=advice)
         return True
 
     async def _look_at_join_urls(self, open_api: Callable[[], Any]) -> None:
@@ -400,8 +394,7 @@ class Guard:
     def _full_report(self) -> MemberReport:
         """Return the report, with the end of the log if this is a learner without a leader."""
         own = self._report()
-        node = self._member.node
-        is_role_known = node.applied >= node.commit  # an entry that is yet to be applied may promote it
+        is_role_known = self._member.node.applied >= self._member.node.commit  # any entry may promote it
         return replace(own, tail=self._read_tail()) if rule.is_stranded(own) and is_role_known else own
 
     def _read_tail(self) -> LogTail:

@@ -97,11 +97,11 @@ class Record:
 
     @property
     def named(self) -> tuple[History, ...]:
-        """The histories that it fences. A timeline in the archive names them too."""
+        """The histories that it fences, for its timeline in the archive."""
         return tuple(sorted(filter(all, self.in_force.histories)))
 
     def names(self, history: History) -> bool:
-        return history in self.named
+        return any(map(history.is_same, self.in_force.histories))
 
 
 class Exemptions(NamedTuple):
@@ -110,8 +110,7 @@ class Exemptions(NamedTuple):
     Attributes:
         outlived: its own cluster has served after these had begun. That holds for its peers too.
         overruled: `recover --go-back` has preferred this member's data to theirs.
-        is_overruling: `--go-back` reaches neither peers nor the archive. So the member has yet to add the
-            clusters that it finds there to `overruled`.
+        is_overruling: after `--go-back`, the member has yet to add the successors that it finds at its start.
     """
 
     outlived: frozenset[int] = frozenset()

@@ -54,9 +54,7 @@ class OldMembers:
         for member in members:
             self.peer_urls[member.id] = member.peer_urls
             self.client_urls[member.id] = member.client_urls
-            self.learners.discard(member.id)
-            if member.is_learner:
-                self.learners.add(member.id)
+            (self.learners.add if member.is_learner else self.learners.discard)(member.id)
 
     def add_buckets(self, rows_of: Callable[[Bucket], Iterable[Row]]) -> None:
         for bucket in (Bucket.MEMBERS, Bucket.MEMBERS_REMOVED):

@@ -160,9 +160,11 @@ class Guards:
     def _choose_successor(self, host):
         """Return the cluster that a member would follow, or None. Raises Violation."""
         data = self.data[host]
-        rivals = [other for other in self._asked(host) if self.data[other].cluster != data.cluster]
-        if not any(self.data[other].record for other in rivals):
+        if not any(
+            self.data[other].record and self.data[other].cluster != data.cluster for other in self.running
+        ):
             return None
+        rivals = [other for other in self._asked(host) if self.data[other].cluster != data.cluster]
         cluster = rule.choose_successor(self._full_report(host), data.exemptions, map(self._report, rivals))
         if cluster is None:
             return None

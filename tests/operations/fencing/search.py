@@ -37,6 +37,7 @@ def outages_beside_replicas(voters, replicas):
     """Return outages for random runs, in which the other replicas keep running during a failover."""
     best = voters
     fail_over = (("stop", best), ("recover", best, best), ("start", best))
+    all_down = (("power_cut", 0), ("power_cut", 1))
     outages = [
         (("power_cut", 0),),
         (("power_cut", 0), *fail_over),
@@ -49,6 +50,8 @@ def outages_beside_replicas(voters, replicas):
             ("recover", best, "snapshot"),
             ("start", best),
         ),
+        (("stop", best), ("write", 0), *all_down, *fail_over[1:]),
+        (("write", 0), *all_down, ("recover", best, "snapshot"), ("start", best)),
         (*switchover(range(voters, voters + replicas), range(voters)), ("power_cut", 1)),
     ]
     return tuple(outages) if replicas else ()

@@ -3,6 +3,7 @@
 import socket
 import sys
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 
@@ -140,18 +141,19 @@ def test_an_old_member_with_a_wrong_clock_does_not_stop_it(site):
 
 
 @pytest.mark.release
-def test_silent_old_urls_do_not_keep_it_from_serving_and_delay_no_later_start(site):
+def test_silent_old_urls_do_not_keep_it_from_serving_and_are_asked_after_each_start(site):
     recovered, *others = site.members
     site.kill_all()
     site.recover(recovered)
-    for is_first_start in (True, False):
+    for _ in range(2):
         with ExitStack() as stack:
             addresses = [("127.0.0.1", member.peer_port) for member in others]
             listeners = [stack.enter_context(socket.create_server(address)) for address in addresses]
             site.serve(recovered)
             site.write(recovered, "new")
+            for listener in listeners:
+                eventually(partial(has_caller, listener), 60)
             site.stop_member(recovered)
-            assert [has_caller(listener) for listener in listeners] == [is_first_start] * 2
 
 
 def has_caller(listener):

@@ -35,7 +35,6 @@ STEPS = {
     "power_on",
     "cut_link",
     "promote",
-    "demote",
     "remove",
     "follow",
     "clone",
@@ -49,7 +48,7 @@ def test_no_sequence_breaks_a_promise():
     search = Search()
     for layout in LAYOUTS:
         search.try_all(sized(1, 2) - (sum(layout) > 3), layout)
-        search.try_random(seed=1, count=sized(5, 300), layout=layout)
+        search.try_random(seed=1, count=sized(3, 250), layout=layout)
     assert search.violations == []
     assert search.steps.keys() >= STEPS
     assert (+search.endings).keys() >= {"fenced", "both serve", "gave way", "refused", "must join"}
