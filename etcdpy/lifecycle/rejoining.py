@@ -11,6 +11,7 @@ In both, this module checks that the join will work, and ends the member. The st
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 from typing import Final
 
@@ -71,8 +72,10 @@ class Rejoining:
         return [Method("/etcdpy.Replica/BecomeReplica", RpcType.UNARY, self._handle, OnLearner.ALWAYS)]
 
     def start(self) -> None:
-        """Call this when Raft has started."""
+        """Call this just before Raft starts."""
         if self._is_enabled:
+            # This import takes half a second, for which a later call would stall the member.
+            import_module("etcdpy.operations.join.rehearsal")
             self._run(self._watch())
 
     def confirm_joined(self) -> None:
@@ -122,6 +125,7 @@ class Rejoining:
     async def _find_obstacle(self, cluster_id: int) -> str:
         """Return why this member could not join a cluster without its data, or an empty text."""
         if not self._is_enabled:
+            # `etcdpyctl switchover` recognizes this text, and then removes the member for good.
             return "it does not run as a program with --learner-serves-clients and --join"
         # A start imports more modules, which would now be those of another release.
         if _installation() != _STARTED_INSTALLATION:

@@ -437,12 +437,12 @@ class Server:
         await self._guard.check_start(None if self.backup is None else self.backup.read_revisions)
 
     async def _start_raft(self) -> None:
+        self._rejoining.start()
         self._startup.start_raft()
         archive = None if self.backup is None else self.backup.witness
         self._guard.start(
             self._listeners.refuse_clients, archive, lambda: ClusterApi(self.config, self._root_password)
         )
-        self._rejoining.start()
         await self._listeners.start_metrics()
         for url in self._listeners.metrics_urls:
             self.log.info("serving metrics", address=url)

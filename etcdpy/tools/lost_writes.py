@@ -159,7 +159,7 @@ def _find_shared_index(source: DirectorySource, record: Record) -> int | None:
     logs = [log for log in record.logs if log.is_kept]
     # Any recovery keeps all of a log without writes, so such a log does not show a failover.
     kept = [log for log in logs if log.writes or log.first_index > 1 or record.revision == 1]
-    if not (kept := [log for log in kept if log.history.cluster_id == facts.cluster_id]):
+    if record.is_rewind or not (kept := [log for log in kept if log.history.cluster_id == facts.cluster_id]):
         raise CommandError(
             f"the cluster was not recovered from a whole log that {facts.name} continues, but to a point in "
             "time, from a snapshot or by a salvage. A replay could redo what that was meant to undo"

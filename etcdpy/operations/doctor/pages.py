@@ -35,7 +35,7 @@ PAGES: Final = {
     "different-clusters": "corruption.md#split-brain",
     "split-brain": "corruption.md#split-brain",
     "other-cluster": "corruption.md#split-brain",
-    "left-out-writes": "corruption.md#split-brain",
+    "left-out-writes": "corruption.md#lost-writes",
     "split-cluster": "corruption.md#split-brain",
     "duplicate-member": "corruption.md#split-brain",
     "removed-member": "corruption.md#split-brain",

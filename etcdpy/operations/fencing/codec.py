@@ -71,6 +71,7 @@ def decode_record(values: Fields) -> Record:
         archived={str(timeline): int(revision) for timeline, revision in values["archived"]},
         member_ids=frozenset(map(int, named["member_ids"])),
         only_reports=bool(values.get("only_reports")),
+        is_rewind=bool(values.get("is_rewind")),
         snapshots=tuple(
             SnapshotMark(frozenset(map(int, ids)), int(index), int(revision))
             for ids, index, revision in values.get("snapshots", ())

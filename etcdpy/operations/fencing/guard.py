@@ -178,7 +178,9 @@ class Guard:
             self._has_asked_peers = True
             self._enforce()
         pauses = 0
-        while not member.is_stopped:
+        while not member.is_stopped and (
+            self._has_replica_flags or self._cause is not None or not member.node.has_had_leader
+        ):
             if self._cause is not None:
                 self._end_fence(self._cause)
             if self._cause is not None or self._seeks_successor:
@@ -276,7 +278,7 @@ class Guard:
         """Count this member's unread writes, and fence or exempt it."""
         own = self._report()
         unread = None
-        if own.cluster_id in record.cluster_ids and record.logs:
+        if own.cluster_id in record.cluster_ids and record.logs and not record.is_rewind:
             unread = rule.count_unread(self._read_tail(), record.logs)
             self._unread = unread
         has_had_leader = self._member.node.has_had_leader
@@ -354,8 +356,8 @@ class Guard:
             return
         member = self._member
         tail, kept_name, source_logs, _ = self._set_aside
-        is_own_cluster = tail.history.cluster_id == member.cluster_id
-        writes = 0 if is_own_cluster else rule.count_set_aside(tail, source_logs, record)
+        is_unwanted = tail.history.cluster_id == member.cluster_id or record.is_rewind
+        writes = 0 if is_unwanted else rule.count_set_aside(tail, source_logs, record)
         if writes:
             member.log.warn(
                 f"the old data of {member.config.name} may have {writes} writes that this cluster lacks",

@@ -81,6 +81,7 @@ class Record:
     member_ids: frozenset[int] = frozenset()
     only_reports: bool = False
     snapshots: tuple[SnapshotMark, ...] = ()
+    is_rewind: bool = False  # it went back to a point in time, so later writes were dropped on purpose
 
     @property
     def in_force(self) -> Record:

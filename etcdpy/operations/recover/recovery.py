@@ -180,10 +180,8 @@ class Recovery:
                 removed = frozenset() if scope is None else scope.member_ids
                 with errors_of(source.facts.name):
                     write_new_member(data, staging, cluster, revision, removed)
-                if (
-                    scope is not None
-                    and (record := scope.record(source.facts, left_out, revision)) is not None
-                ):
+                if scope and (record := scope.record(source.facts, left_out, revision)):
+                    record = replace(record, is_rewind=self._has_moment)
                     write_notes(wal.RealFiles(), staging.wal_dir, cluster.id, Notes(record))
                 loaded.describe(details, revision)
         except BackendError as error:

@@ -109,6 +109,8 @@ def replaced_by_recovery(data_dir: Path, wal_dir: Path, marker: Path, cluster: s
             f"{cause.evidence}, which lacks {count} of this member's writes, apart from any "
             "that `recover` has reported as left out. Nothing was deleted"
         )
+    if cause.left_out:
+        kept += ". Once this member is stopped, `etcdpyctl lost-writes DATA-DIR` lists those writes"
     return (
         f"a recovery has replaced this member's cluster, so this member is fenced ({marker.absolute()}). "
         f"It neither votes nor serves clients. {kept}. To join the new cluster, stop this member, "

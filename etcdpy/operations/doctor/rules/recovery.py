@@ -45,8 +45,7 @@ def check_left_out_writes(seen: Observations) -> Iterator[Finding]:
             "left-out-writes",
             f"The old data of {name} may have {writes} write{'s' * (writes != 1)} that the recovered cluster "
             "lacks, because the recovery has not read it.",
-            "Unless the recovery went back in time on purpose, run `etcdpyctl lost-writes DIR` to list them, "
-            "and add --replay to write them. DIR is a stopped member's directory, or a member.before-TIME. "
+            "On that member's host, `etcdpyctl lost-writes DATA-DIR` lists them, and --replay writes them. "
             "This warning ends when the member has joined, and you have moved or deleted that old data.",
         )
 
