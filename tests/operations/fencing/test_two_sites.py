@@ -11,25 +11,18 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.land
 
-FOLLOWS = "would follow cluster"
-# These members look around often, and wait for slow answers. They log their decision to follow, but stay.
-_OBSERVED = f"""
+# These members look around often, and wait for slow answers.
+_ALERT = """
 import sys
 from etcdpy.operations.fencing import first_start
 first_start.TIMEOUT_S = 60
 from etcdpy.operations.fencing import guard
 guard.LOOK_PAUSE_S = 0.5
-decide = guard.Guard.successor_to_follow
-def observe(self):
-    if cluster_id := decide(self):
-        self._member.log.info(f"{FOLLOWS} {{cluster_id:x}}")
-    return cluster_id if sys._getframe(1).f_globals is vars(guard) else None
-guard.Guard.successor_to_follow = observe
 guard.PAUSES_PER_ADVICE = 1
 from etcdpy.commands import cli
 sys.exit(cli.main(sys.argv[1:]))
 """
-OBSERVED = (sys.executable, "-c", _OBSERVED)
+ALERT = (sys.executable, "-c", _ALERT)
 
 
 class TwoSites(Site):
@@ -45,13 +38,13 @@ class TwoSites(Site):
         if self.credentials:
             self.enable_auth(voter)
         self.write(voter, "first")
-        self.power_on(*replicas, via=[voter])
+        self.power_on(*replicas)
         self.ready(*replicas)
 
     def power_on(self, *members, via=()):
         flags = ("--learner-serves-clients", self.join(*via or self.members), *self.credentials)
         for member in members:
-            self.run(member, *flags, command=OBSERVED)
+            self.run(member, *flags, command=ALERT)
 
     def fail_over(self, member):
         self.kill(member)
@@ -66,13 +59,17 @@ class TwoSites(Site):
 
         eventually(has_no_leader, 60)
 
+    def check_follows(self, member, recovered):
+        cluster_id = self.cluster_id(recovered)
+        eventually(lambda: self.cluster_id(member) == cluster_id, 90)
+
     def remove(self, member, voter):
         with self.connect(voter) as client:
             (listed,) = (listed for listed in client.member_list() if listed.name == member.name)
             client.member_remove(listed.id)
 
 
-def test_a_failover_passes_a_running_replica_which_then_finds_the_successor(tmp_path):
+def test_a_failover_passes_a_running_replica_which_then_follows(tmp_path):
     with TwoSites(tmp_path, 2) as site:
         voter, best, other = site.members
         site.begin()
@@ -81,11 +78,11 @@ def test_a_failover_passes_a_running_replica_which_then_finds_the_successor(tmp_
         site.kill(voter)
         site.wait_for_no_leader(other)
         site.fail_over(best)
-        site.wait_for(other, f"{FOLLOWS} {site.cluster_id(best)}")
+        site.check_follows(other, best)
 
 
 @pytest.mark.release
-def test_a_replica_that_lags_far_and_has_restarted_finds_the_successor(tmp_path):
+def test_a_replica_that_lags_far_and_has_restarted_follows(tmp_path):
     with TwoSites(tmp_path, 2, "--snapshot-count=20", "--snapshot-catchup-entries=5") as site:
         voter, best, other = site.members
         site.begin()
@@ -98,7 +95,7 @@ def test_a_replica_that_lags_far_and_has_restarted_finds_the_successor(tmp_path)
         site.power_on(other)
         site.wait_for(other, "now serving peer/client/metrics")
         site.fail_over(best)
-        site.wait_for(other, FOLLOWS)
+        site.check_follows(other, best)
 
 
 @pytest.mark.release
@@ -126,7 +123,7 @@ def test_a_replica_that_is_ahead_refuses_the_first_start_which_names_both_ways_o
         if not keeps_writes:
             site.power_on(ahead)
             site.wait_for(ahead, "it may lack writes that this member has")
-            assert FOLLOWS not in site.log(ahead)
+            site.check_fenced(ahead)
 
 
 @pytest.mark.release
