@@ -173,10 +173,10 @@ def test_failing_task_backs_off_and_is_logged_once(shared_server, connect_runnin
     monkeypatch.setattr(leader_task, "SETTLE_S", WAIT_S)
     monkeypatch.setattr(leader_task, "PAUSE_S_MAX", 0.05)
     client = connect_running(shared_server.endpoint, timeout=WAIT_S)
-    job = Job(client, *[ZeroDivisionError("a bug")] * 3, name="fails")
+    job = Job(client, *[ZeroDivisionError("a secret")] * 3, name="fails")
     job.expect(*["start"] * 4)
     assert (job.handle._pause_s, len(caplog.messages)) == (0.05, 1)
-    assert "ZeroDivisionError('a bug')" in reasons(client)
+    assert reasons(client) == "the leader's task of b'fails': it has raised ZeroDivisionError"
     job.handle.close()
     assert client.problems() == []
 
@@ -199,7 +199,7 @@ def test_exit_of_a_task_is_a_problem(shared_server, monkeypatch):
     with shared_server.client() as client:
         assert client.while_leader("exits", lambda election, stop: sys.exit(3)).wait(WAIT_S)
         assert ends.get(timeout=WAIT_S).exc_type is SystemExit
-        assert "SystemExit(3)" in reasons(client)
+        assert "SystemExit" in reasons(client)
 
 
 def test_deposed_task_that_runs_on_is_a_problem(shared_server, connect_running, short_settling):

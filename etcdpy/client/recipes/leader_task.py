@@ -166,7 +166,7 @@ class BaseLeaderTask(ABC):
                 await result
         except (Exception, SystemExit) as error:
             if not (self._term.is_stopped and isinstance(error, Closed | NotHeld)):
-                self._task_problem.report(f"it has raised {error!r}", trace=error)
+                self._task_problem.report(f"it has raised {type(error).__name__}", trace=error)
             if isinstance(error, SystemExit):
                 raise
             return False
