@@ -115,3 +115,23 @@ def test_closed_task_leaves_its_watch_and_can_still_write(either_server, caplog,
         with client.while_leader("last", task):
             is_watching.get(timeout=WAIT_S)
         assert (client.get("farewell").value, caplog.messages) == (b"saved", [])
+
+
+def test_task_group_is_cancelled_before_its_watches_end(shared_server, caplog):
+    async def main():
+        is_watching = asyncio.Event()
+
+        async def follow(election):
+            watch = await election.client.watch("orders")
+            is_watching.set()
+            await watch.next_batch()
+
+        async def task(election):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(follow(election))
+
+        async with shared_server.async_client(timeout=WAIT_S) as client, client.while_leader("group", task):
+            await is_watching.wait()
+
+    asyncio.run(main())
+    assert caplog.messages == []

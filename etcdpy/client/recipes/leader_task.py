@@ -212,9 +212,11 @@ class BaseLeaderTask(ABC):
         """Stop the task only once, because a second cancellation would interrupt its cleanup."""
         with self._lock:
             stop, self._stop = self._stop, None
-        self._term.stop()
-        if stop is not None:
+        term = self._term
+        term.is_stopped = True
+        if stop is not None:  # first, or the task would take the end of its waits for a failure
             stop()
+        term.end_waits()
         self._changed.notify()
 
     @abstractmethod

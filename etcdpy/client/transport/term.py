@@ -21,14 +21,13 @@ class Term:
         self._parts: WeakSet[Any] = WeakSet()
 
     def adopt(self, *parts: object) -> None:
-        """Make `stop` call `_end(error)` of these watches or views. Raises Closed after `stop`."""
+        """Make `end_waits` call `_end(error)` of these watches or views. Raises Closed once stopped."""
         self._parts.update(parts)
         if self.is_stopped:
             raise Closed("the leader's task must stop")
 
-    def stop(self) -> None:
+    def end_waits(self) -> None:
         """End all waits. Writes remain possible until the leadership ends, so that a task can clean up."""
-        self.is_stopped = True
         for part in self._parts.copy():
             part._end(Closed("the leader's task must stop"))
 
