@@ -76,7 +76,9 @@ def test_waits_end_when_the_task_must_stop(lead, admin, how):
     admin.put("orders", "unread")
     eventually(lambda: unread._state.batches)
     own.view("orders", decode=int)
-    assert any("orders" in problem.what for problem in own.problems())
+    own.config("orders.json", dict, default={})
+    admin.put("orders.json", "{")
+    eventually(lambda: sum("orders" in problem.what for problem in own.problems()) == 2)
     own.register("primary", "a:1", ttl=600)
     lease = unwrapped(own.lease(600))
     waits = [
@@ -95,7 +97,7 @@ def test_waits_end_when_the_task_must_stop(lead, admin, how):
     for wait in (unread.next_batch, lambda: own.watch("new"), own.lock("free").acquire):
         with pytest.raises(Closed, match="must stop"):
             wait()
-    assert not any("orders" in problem.what for problem in own.problems())
+    eventually(lambda: not any("orders" in problem.what for problem in own.problems()))
     eventually(lambda: not admin.get(prefix("jobs.queue/line/")) and not admin.get(prefix("primary/")))
 
 

@@ -54,6 +54,7 @@ class BaseConfig[T](Followed):
         self._reporter = client._caller.problems.reporter(
             self._subject, survives_fork=not isinstance(self, AsyncMixin)
         )
+        follower.reporters.append(self._reporter)
         follower.before_publish = self._update
         super().__init__(client, follower)
 
@@ -130,15 +131,6 @@ class BaseConfig[T](Followed):
         if not done.succeeded:
             raise Conflict(f"another client has changed {self._key!r} since revision {revision}")
         return done.header.revision
-
-    @sync_or_async
-    async def close(self) -> None:
-        """Stop updating the object, and end its callbacks. `value` remains readable."""
-        await self._exit(None)
-
-    async def _exit(self, error: BaseException | None) -> None:
-        self._reporter.close()
-        await super()._exit(error)
 
     def _stored(self) -> Entry | None:
         if self._is_tree:

@@ -97,6 +97,7 @@ class Follower:
         self._undecodable: dict[bytes, Entry] = {}
         self._connection = caller.problems.reporter(f"the view of {keys!r}", survives_fork=not is_async)
         self._values = caller.problems.reporter(f"the values of {keys!r}", survives_fork=not is_async)
+        self.reporters = [self._connection, self._values]  # they end with the view
         forks.register(self)
 
     @property
@@ -427,8 +428,8 @@ class Follower:
 
     def _end(self, error: EtcdError) -> None:
         if self.is_closed_by_user or (self._caller.term is not None and self._caller.term.is_stopped):
-            self._connection.close()
-            self._values.close()
+            for reporter in self.reporters:
+                reporter.close()
         with self.lock:
             if self.has_ended:
                 return
