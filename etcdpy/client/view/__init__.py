@@ -115,6 +115,14 @@ class Followed:
     async def _exit(self, error: BaseException | None) -> None:
         self._follower.close()
 
+    def _reader_for(self, callback: object, argument: str, initial: bool) -> BaseChanges[Any, Any]:
+        check_function("callback", callback, argument)
+        if inspect.iscoroutinefunction(callback) and not isinstance(self, AsyncMixin):
+            raise TypeError("a coroutine function as a callback needs an AsyncClient")
+        self._follower.resume_if_forked()
+        kind = AsyncChanges if isinstance(self, AsyncMixin) else Changes
+        return kind(self._follower, initial=initial)
+
     def _seconds(self, timeout: Timeout) -> float | None:
         return self._timeout if isinstance(timeout, Default) else checked_timeout(timeout)
 
@@ -217,13 +225,6 @@ class BaseView[T, K = bytes](Followed, Mapping[Any, T]):
         state = "connected" if follower.is_connected else "not connected"
         return f"<{type(self).__name__} of {follower.keys!r}: {contents}, {state}>"
 
-    def _start_callback(
-        self, reader: BaseChanges[T, K], callback: Callable[[ChangeSet[T, K]], object]
-    ) -> Callable[[], None]:
-        check_function("callback", callback, "the change set")
-        self._follower.start_callback(reader, callback)
-        return reader._close
-
 
 class View[T, K = bytes](BaseView[T, K], SyncResource):
     """A read-only mapping that stays in sync with the cluster. Leaving its `with` block closes it."""
@@ -247,9 +248,7 @@ class View[T, K = bytes](BaseView[T, K], SyncResource):
         Args:
             initial: as for `changes`.
         """
-        if inspect.iscoroutinefunction(callback):
-            raise TypeError("a coroutine function as a callback needs an AsyncClient")
-        return self._start_callback(self.changes(initial=initial), callback)
+        return self._follower.start_callback(self._reader_for(callback, "the change set", initial), callback)
 
 
 class AsyncView[T, K = bytes](BaseView[T, K], AsyncResource):
@@ -274,7 +273,7 @@ class AsyncView[T, K = bytes](BaseView[T, K], AsyncResource):
         Args:
             initial: as for `changes`.
         """
-        return self._start_callback(self.changes(initial=initial), callback)
+        return self._follower.start_callback(self._reader_for(callback, "the change set", initial), callback)
 
 
 def _call_site() -> object:

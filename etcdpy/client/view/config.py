@@ -12,7 +12,6 @@ from etcdpy.client.keys import Key, as_bytes, prefix
 from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, sync_or_async
 from etcdpy.client.view import Followed
 from etcdpy.client.view.arguments import check_function
-from etcdpy.client.view.changes import AsyncChanges, Changes
 from etcdpy.client.view.document import read_document, write_document
 from etcdpy.client.view.follower import Follower
 from etcdpy.client.view.snapshot import Entry, Transition, ViewSnapshot, differences
@@ -76,12 +75,7 @@ class BaseConfig[T](Followed):
 
         A slow callback skips to the newest object.
         """
-        check_function("callback", callback, "the new object")
-        if inspect.iscoroutinefunction(callback) and not isinstance(self, AsyncMixin):
-            raise TypeError("a coroutine function as a callback needs an AsyncClient")
-        self._follower.resume_if_forked()
-        kind = AsyncChanges if isinstance(self, AsyncMixin) else Changes
-        reader: AsyncChanges[Any] | Changes[Any] = kind(self._follower, initial=False)
+        reader = self._reader_for(callback, "the new object", initial=False)
         seen = self._good
 
         def report(changes: object) -> object:
@@ -89,8 +83,7 @@ class BaseConfig[T](Followed):
             previous, seen = seen, self._good
             return callback(seen[0]) if seen and seen is not previous else None
 
-        self._follower.start_callback(reader, report)
-        return reader._close
+        return self._follower.start_callback(reader, report)
 
     def read(self) -> tuple[Any, int]:
         """Return a new copy of the document's plain data, and its revision, to change and `save` it.

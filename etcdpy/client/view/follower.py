@@ -165,10 +165,11 @@ class Follower:
 
     def start_callback(
         self, reader: BaseChanges[Any, Any], callback: Callable[[ChangeSet[Any, Any]], object]
-    ) -> None:
-        """Run a callback for each change set of a reader, in its own thread or task."""
+    ) -> Callable[[], None]:
+        """Run a callback for a reader's change sets, in its own thread or task. Return an unsubscriber."""
         self.callbacks[reader] = callback
         self._caller.transport.run_in_background(reader._run_callback(callback), "view-callback")
+        return reader._close
 
     def check_open(self) -> None:
         """If the view has ended, raise the error that ended it."""
