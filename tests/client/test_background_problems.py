@@ -155,3 +155,18 @@ def test_view_reports_what_breaks_no_connection(either_servers, mishap):
         else:
             cluster.start_member(cluster.members[1])
         eventually(lambda: view.is_connected and not client.problems())
+
+
+def test_callback_that_raises_is_a_problem_until_it_returns_or_ends(shared_server, connect_running, caplog):
+    client = connect_running(shared_server.endpoint, timeout=WAIT_S)
+    what = "a callback of b'pool'"
+    with client.config("pool", dict, default={}) as settings:
+        unsubscribe = settings.on_change(lambda data: int(data["size"]))
+        settings.save({"size": "secret"})
+        eventually(lambda: parts(client) == {what})
+        settings.save({"size": 1})
+        eventually(lambda: logged(caplog, what) == ["it has raised ValueError", "works again"])
+        settings.save({})
+        eventually(client.problems)
+        unsubscribe()
+        eventually(lambda: not client.problems())

@@ -243,7 +243,7 @@ class View[T, K = bytes](BaseView[T, K], SyncResource):
     ) -> Callable[[], None]:
         """Call `callback` with each future change set. Return a function that unsubscribes the callback.
 
-        Each callback runs in its own thread, so it may block. Any exception that it raises is logged.
+        Each callback runs in its own thread, so it may block. An exception appears in `problems`.
 
         Args:
             initial: as for `changes`.
@@ -268,7 +268,7 @@ class AsyncView[T, K = bytes](BaseView[T, K], AsyncResource):
         """Call `callback` with each future change set. Return a function that unsubscribes the callback.
 
         Each callback runs in its own task. A coroutine function is awaited and may be slow; an ordinary
-        function must not block. Exceptions are logged.
+        function must not block. An exception appears in `problems`.
 
         Args:
             initial: as for `changes`.

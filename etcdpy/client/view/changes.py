@@ -7,7 +7,6 @@ snapshot and the current one.
 
 import asyncio
 import inspect
-import logging
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -155,19 +154,22 @@ class BaseChanges[T, K = bytes]:
 
     async def _run_callback(self, callback: Callable[[ChangeSet[T, K]], object]) -> None:
         """Pass each change set to a callback, until this iterator or the view has ended."""
+        problem = self._follower._caller.problems.reporter(f"a callback of {self._follower.keys!r}")
         while not self._follower.has_ended:
             try:
                 found = await self._next(None)
             except Closed:
-                return
+                break
             try:
                 result = callback(found)
                 if isinstance(self, AsyncMixin) and inspect.isawaitable(result):
                     await result
-            except Exception, asyncio.CancelledError:
+                problem.resolve()
+            except (Exception, asyncio.CancelledError) as error:
                 if isinstance(self, AsyncMixin) and (task := asyncio.current_task()) and task.cancelling():
                     raise
-                logging.getLogger("etcdpy.client").exception("exception in callback %r", callback)
+                problem.report(f"it has raised {type(error).__name__}", trace=error)
+        problem.close()
 
 
 class Changes[T, K = bytes](BaseChanges[T, K], SyncResource):
