@@ -91,6 +91,16 @@ def test_shared_address_stays_when_one_worker_exits(shared_server, connect_runni
 
 
 @pytest.mark.land
+def test_name_that_another_address_has_taken_is_a_problem(shared_server, connect_running):
+    client = connect_running(shared_server.endpoint, timeout=WAIT_S)
+    with client.register("taken", "a:1", name="main") as first:
+        with client.register("taken", "b:1", name="main"):
+            eventually(lambda: any("another address" in problem.why for problem in client.problems()))
+        eventually(lambda: not client.problems())
+        assert b"a:1" in client.get(first.key).value
+
+
+@pytest.mark.land
 def test_refused_write_is_one_problem_until_it_succeeds(shared_server, connect_running, monkeypatch, caplog):
     async def refuse(*_):
         raise AuthFailed("a wrong password")

@@ -168,8 +168,10 @@ class BaseRegistration:
                 if self._needs_write():
                     self._problem.report(failure or "its key or its lease is lost")
                     await self._write()
-                await self._write_spare_key()
-                self._problem.resolve()
+                if await self._secure_address():
+                    self._problem.resolve()
+                else:
+                    self._problem.report("another process has taken its name for another address")
                 failure = ""
                 with contextlib.suppress(TimeoutError):
                     await changes._next(LOOK_INTERVAL_S)
@@ -183,16 +185,18 @@ class BaseRegistration:
             with contextlib.suppress(EtcdError):  # the key then expires
                 await self._exit(None)
 
-    async def _write_spare_key(self) -> None:
-        """Write a second key if another process has taken ours with the same address, and may exit first."""
+    async def _secure_address(self) -> bool:
+        """Write a second key if ours is taken by a process that may exit first. False for another address."""
         kv = self._follower.snapshot.kv(self.key)
         lease = self._written_with
         if self._has_spare_key or kv is None or kv.lease == lease or kv.mod_revision < self._unseen_revision:
-            return
+            return True
         with contextlib.suppress(ValueError, PermissionDenied):  # an invalid value, or a right to one key
-            if decode_instance(kv.value).address == decode_instance(self._value).address:
-                await write_registration(self._client, b"%s/%x" % (self.key, lease), self._value, lease)
+            if decode_instance(kv.value).address != decode_instance(self._value).address:
+                return False
+            await write_registration(self._client, b"%s/%x" % (self.key, lease), self._value, lease)
         self._has_spare_key = True
+        return True
 
     def _needs_write(self) -> bool:
         lease = self._lease
