@@ -37,7 +37,6 @@ class LibraryCalls(LineCalls, SyncMixin):
 
     def __init__(self, client: CommandClient) -> None:
         self._bind(client.caller)
-        client.caller.problems.is_closed = True  # the command reports a lost lease itself
         self._timeout = None
 
 
@@ -52,7 +51,7 @@ class Candidate:
         self._expired_text = expired_text
         self._calls = LibraryCalls(client)
         with _command_errors():
-            self.lease = self._calls.lease(ttl)
+            self.lease = run_sync(self._calls._lease(ttl, 0))  # `lease` would also log a loss
         self.entry = Election(self._calls, text_bytes(name), ttl, self.lease)
 
     def check(self) -> None:

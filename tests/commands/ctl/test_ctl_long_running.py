@@ -20,6 +20,7 @@ from tests.support.ctl import without_log_lines
 from tests.support.pki import Authority
 from tests.support.programs import clean_environment, reference_program
 from tests.support.server import Server, pair
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -137,6 +138,15 @@ def test_lock_of_one_program_excludes_the_other(candidate: Kind, tmp_path: Path,
                 assert waiter.read_line() in keys - {held}
                 assert waiter.interrupt() == 0
         assert run_ok(OURS, server, "get", "--prefix", "name/") == ""
+
+
+def test_lock_names_a_key_that_is_no_contender(candidate: Kind, tmp_path: Path, capfd: Any) -> None:
+    with Server(candidate, tmp_path) as server, Client(server.endpoint) as client:
+        client.put("name/last_run", "today")
+        with run_in_background(OURS, server, "lock", "name") as waiter:
+            eventually(lambda: "b'name/last_run' blocks it" in capfd.readouterr().err)
+            client.delete("name/last_run")
+            assert waiter.read_line().startswith("name/")
 
 
 def watch_keys(server: Server, prefix: str, count: int) -> set[str]:
