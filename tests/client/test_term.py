@@ -119,6 +119,20 @@ def test_closed_task_leaves_its_watch_and_can_still_write(either_server, caplog,
         assert (client.get("farewell").value, caplog.messages) == (b"saved", [])
 
 
+def test_inner_task_ends_with_the_outer_one(shared_server):
+    inner = queue.SimpleQueue()
+
+    def task(election, stop):
+        inner.put(election.client.while_leader("inner", lambda election, stop: stop.wait()))
+        stop.wait()
+
+    with shared_server.client(timeout=WAIT_S) as client:
+        with client.while_leader("outer", task):
+            handle = inner.get(timeout=WAIT_S)
+            eventually(lambda: handle.is_leader)
+        eventually(lambda: not client.get(prefix("inner/")))
+
+
 def test_task_group_is_cancelled_before_its_watches_end(shared_server, caplog):
     async def main():
         is_watching = asyncio.Event()

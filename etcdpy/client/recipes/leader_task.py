@@ -86,12 +86,17 @@ class BaseLeaderTask(ABC):
         # Later errors are only reported, so check the login and the permissions now. The condition is false.
         probe = op.txn(self._election.condition, op.delete(self._name + b"/"))
         await self._client._send(rpcs.TXN, probe.request, repeatable=True)
+        if self._client._caller.term is not None:
+            self._client._caller.term.adopt(self)
         self._transport.run_in_background(self._run(), "leader")
         return self
 
-    async def _exit(self, error: BaseException | None, timeout: float | None = None) -> None:
+    def _end(self, error: BaseException | None) -> None:
         self._is_closed = True
         self._stop_task()
+
+    async def _exit(self, error: BaseException | None, timeout: float | None = None) -> None:
+        self._end(error)
         if not self._is_over() and self._runner is not type(self)._current_runner():
             if await self._changed.wait_for(lambda: self._runner is None, timeout):
                 await self._changed.wait_for(self._is_over, REMOVAL_WAIT_S)  # `_run` resigns
@@ -212,11 +217,7 @@ class BaseLeaderTask(ABC):
         """Stop the task only once, because a second cancellation would interrupt its cleanup."""
         with self._lock:
             stop, self._stop = self._stop, None
-        term = self._term
-        term.is_stopped = True
-        if stop is not None:  # first, or the task would take the end of its waits for a failure
-            stop()
-        term.end_waits()
+        self._term.stop(stop)
         self._changed.notify()
 
     @abstractmethod

@@ -21,13 +21,16 @@ class Term:
         self._parts: WeakSet[Any] = WeakSet()
 
     def adopt(self, *parts: object) -> None:
-        """Make `end_waits` call `_end(error)` of these watches or views. Raises Closed once stopped."""
+        """Make `stop` call `_end(error)` of these watches, views or tasks. Raises Closed after `stop`."""
         self._parts.update(parts)
         if self.is_stopped:
             raise Closed("the leader's task must stop")
 
-    def end_waits(self) -> None:
+    def stop(self, stop_task: Any) -> None:
         """End all waits. Writes remain possible until the leadership ends, so that a task can clean up."""
+        self.is_stopped = True
+        if stop_task is not None:  # first, or the task would take the end of its waits for a failure
+            stop_task()
         for part in self._parts.copy():
             part._end(Closed("the leader's task must stop"))
 

@@ -43,16 +43,15 @@ class BaseConfig[T](Followed):
         self._good: tuple[T] | tuple[()] = ()
         """The last good object. The tuple is new each time, even if `parse` returns the same object."""
         self._error: Exception | None = None
+        is_async = isinstance(self, AsyncMixin)
         follower = Follower(
             client._caller,
             prefix(self._key) if self._is_tree else self._key,
             _text_or_bytes if self._is_tree else None,
-            is_async=isinstance(self, AsyncMixin),
+            is_async=is_async,
             allow_stale=stale,
         )
-        self._reporter = client._caller.problems.reporter(
-            self._subject, survives_fork=not isinstance(self, AsyncMixin)
-        )
+        self._reporter = client._caller.problems.reporter(self._subject, survives_fork=not is_async)
         follower.reporters.append(self._reporter)
         follower.before_publish = self._update
         super().__init__(client, follower)
