@@ -17,6 +17,48 @@ three_members() {
     member 3 "$@"
 }
 
+# production_example: starts the cluster of production.md, with the voters that members.txt lists.
+# All hosts share this directory, so scp has nothing to do.
+production_example() {
+    export CLONE=$REPOSITORY CONF=$PWD PROMETHEUS=$PWD/prometheus
+    ARCHIVE=file://$(mktemp -d "$PWD/archive.XXXX")
+    ln -sf "$REPOSITORY/tests/manual/ssh.sh" "$SERVERS/../bin/ssh"
+    ln -sf "$(type -P true)" "$SERVERS/../bin/scp"
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -keyout ca-key.pem -out ca.pem
+    printf 'ETCD_BACKUP_URL=%s\n' "$ARCHIVE" >shared.env
+    sed -i.all '/ replica$/d' members.txt
+    local command
+    for command in 'certificate admin' configure deploy; do
+        sh "$CLONE/deploy/systemd/cluster.sh" $command
+    done
+    . ./admin.sh
+    rm admin.sh # the page must write the one that it uses
+    mv members.txt.all members.txt
+}
+
+# start NAME...: starts members of the production example.
+start() {
+    local name
+    for name; do
+        env $(cat "$SERVERS/$name.env") etcdpy --data-dir="$name.etcd"
+    done
+}
+
+# on NAME: the next commands run on this host of the production example.
+on() {
+    . "./$1.sh"
+    DATA=$1.etcd
+}
+
+# signal SIGNAL NAME...
+signal() {
+    local name
+    for name in "${@:2}"; do
+        kill "-$1" "$(cat "$SERVERS/$name.pid")"
+        [ "$1" != KILL ] || flock "$SERVERS/$name.log" true
+    done
+}
+
 # lose_a_put KEY VALUE N...: writes a key that each mN has in its log, but not in its database.
 lose_a_put() {
     local n
