@@ -39,6 +39,28 @@ def test_disaster_recovery_works_twice_in_a_row(tmp_path):
     shell.run(script_of(first + second), tmp_path)
 
 
+REPLICA_AHEAD = """
+printf 'm1 10.0.0.1\\nm4 10.0.0.4 replica\\nm5 10.0.0.5 replica\\n' >members.txt
+production_example
+for command in configure deploy; do sh "$CLONE/deploy/systemd/cluster.sh" $command; done
+. ./admin.sh
+stop m4; etcdpyctl put order 17; ETCDCTL_ENDPOINTS=https://10.0.0.5:2379 etcdpyctl get order; signal KILL m1
+etcdpyutl recover m4.etcd --data-dir=m4.etcd --in-place
+start m4; exits_with 1 ready; logged m4 'replicas are running that may have further writes'
+stop m5; etcdpyutl recover m5.etcd $ARCHIVE --data-dir=m5.etcd --in-place; start m5; ready
+for name in m1 m4; do etcdpyutl recover --data-dir=$name.etcd --set-aside; start $name; done
+is_reported() { attempt etcdpyctl doctor; printed lone-voter; }; eventually is_reported
+etcdpyctl switchover m1 m4 m5 --yes | grep 'Voters: m1, m4, m5'
+etcdpyctl get order | grep -x 17
+"""
+
+
+@pytest.mark.release
+@shell.NEEDS_NAMESPACE
+def test_failover_can_change_to_a_replica_that_is_ahead(tmp_path):
+    shell.run(REPLICA_AHEAD, tmp_path)
+
+
 @shell.NEEDS_NAMESPACE
 @pytest.mark.parametrize(
     ("commands", "name"),
