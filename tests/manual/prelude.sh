@@ -25,7 +25,7 @@ production_example() {
     ln -sf "$REPOSITORY/tests/manual/ssh.sh" "$SERVERS/../bin/ssh"
     ln -sf "$(type -P true)" "$SERVERS/../bin/scp"
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -keyout ca-key.pem -out ca.pem
-    printf 'ETCD_BACKUP_URL=%s\n' "$ARCHIVE" >shared.env
+    printf 'ETCD_BACKUP_URL=%s\nETCD_BCRYPT_COST=4\n' "$ARCHIVE" >shared.env # quick logins
     sed -i.all '/ replica$/d' members.txt
     local command
     for command in 'certificate admin' configure deploy; do
