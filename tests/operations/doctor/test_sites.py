@@ -145,3 +145,10 @@ def test_a_switchover_is_recognized_by_its_promotions(steps):
         members, _, wanted = step.partition("=")
         tracker.observe(*(set(map(ord, names)) for names in members.split("/")))
         assert tracker.wanted == set(map(ord, wanted)), step
+
+
+def test_lost_writes_are_replayed_from_the_old_member_that_has_the_most():
+    members = cluster((4, 5, 6), (), left_out_writes={"m1": 3, "m2": 40, "m3": 1})
+    (found,) = report(*members).findings
+    assert "m2 may have 40 writes" in found.text
+    assert found.remedy.startswith("On the host of m2, ")

@@ -16,7 +16,7 @@ def check_split_brain(seen: Observations) -> Iterator[Finding]:
             Severity.FAILING,
             "split-brain",
             f"This cluster and cluster {cluster_id}{where} both serve after a recovery. Each may have "
-            f"writes that the other lacks, so no member was stopped. {_describe_unread(seen)}",
+            "writes that the other lacks, so no member was stopped.",
             f"Stop the clients, and save a snapshot of each side that responds, with --consistency=s. "
             f"{KEEP_ONE}",
         )
@@ -32,21 +32,24 @@ def check_other_clusters(seen: Observations) -> Iterator[Finding]:
             Severity.WARNING,
             "other-cluster",
             f"A member of cluster {cluster_id}, the other side of a recovery, runs at {places[cluster_id]}. "
-            f"{fenced}If both sides get a quorum, that is a split brain. {_describe_unread(seen)}",
+            f"{fenced}If both sides get a quorum, that is a split brain.",
             f"Stop each member of the side that you do not keep, {SET_ASIDE}. That deletes no data.",
         )
 
 
 def check_left_out_writes(seen: Observations) -> Iterator[Finding]:
-    """Report the old members whose logs go beyond all that the recovery has read."""
-    for name, writes in _unread_writes(seen).items():
+    """Report the old member whose log goes furthest beyond all that the recovery has read."""
+    # After a replay from a member that lags, the later writes to the same keys would count as conflicts.
+    counts = [(writes, name) for old in _reports(seen) for name, writes in old.left_out_writes.items()]
+    if counts:
+        writes, name = max(counts)
         yield Finding(
             Severity.WARNING,
             "left-out-writes",
             f"The old data of {name} may have {writes} write{'s' * (writes != 1)} that the recovered cluster "
-            "lacks, because the recovery has not read it.",
-            "On that member's host, `etcdpyctl lost-writes DATA-DIR` lists them, and --replay writes them. "
-            "This warning ends when the member has joined, and you have moved or deleted that old data.",
+            "lacks, because the recovery has not read it. No other old member reports more.",
+            f"On the host of {name}, `etcdpyctl lost-writes DATA-DIR` lists them, and --replay writes them. "
+            "This warning ends when each old member has joined, and you have moved or deleted its old data.",
         )
 
 
@@ -56,13 +59,3 @@ def _reports(seen: Observations) -> list[Metrics]:
 
 def _split_clusters(seen: Observations) -> dict[str, str]:
     return dict(sorted(other for metrics in _reports(seen) for other in metrics.split_clusters))
-
-
-def _unread_writes(seen: Observations) -> dict[str, int]:
-    return dict(sorted(old for metrics in _reports(seen) for old in metrics.left_out_writes.items()))
-
-
-def _describe_unread(seen: Observations) -> str:
-    if writes := max(_unread_writes(seen).values(), default=0):
-        return f"The recovered cluster lacks up to {writes} write{'s' * (writes != 1)} of the old one."
-    return "No old member reports writes that the recovery has not read, but not every one can count them."
