@@ -3,11 +3,14 @@
 import itertools
 import random
 from contextlib import suppress
+from unittest.mock import Mock
 
 import pytest
 
+from etcdpy.client import rpcs
 from etcdpy.client.errors import AuthFailed, EtcdError, Unavailable
-from etcdpy.tools.switchover import runner
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.tools.switchover import cluster, runner
 from etcdpy.tools.switchover.plan import Goal, Member, Refusal, plan_switchover
 
 SYNC_S = 60
@@ -234,3 +237,18 @@ def test_a_wrong_password_is_not_retried():
     with suppress(AuthFailed):
         model.switch(SECOND)
     assert (model.now, model.changes) == (0, [])
+
+
+def test_a_voter_that_catches_up_is_not_taken_for_unreachable():
+    applied = itertools.count()
+
+    def try_call(rpc, _request, **_options):
+        if rpc is rpcs.MEMBER_LIST:
+            return pb.MemberListResponse(members=[pb.Member(ID=1, name="m1", clientURLs=["http://m1"])])
+        return pb.StatusResponse(header={"member_id": 1}, raftIndex=1000, raftAppliedIndex=next(applied))
+
+    client = Mock(try_call=try_call, settings=Mock(dial_timeout=1))
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(cluster, "time", Mock(monotonic=iter([0, 0, 2]).__next__))
+        with pytest.raises(Unavailable, match="m1 is behind"):
+            cluster.Cluster(client, SECOND).look()

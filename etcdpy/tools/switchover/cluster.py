@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import EtcdError, FailedPrecondition, NoLeader, Unimplemented
+from etcdpy.client.errors import EtcdError, FailedPrecondition, NoLeader, Unavailable, Unimplemented
 from etcdpy.foundation.threads import map_at_once
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.sources import Access
@@ -79,6 +79,8 @@ class Cluster:
             applied.add(status.raftAppliedIndex)
             time.sleep(POLL_S)
         is_joining = len(applied) > 1
+        if is_joining and not member.is_learner:  # wait, or --remove-unreachable would remove it for good
+            raise Unavailable(f"{member.name} is behind")
         return member._replace(problem="is behind" if is_joining else "is cut off", is_joining=is_joining)
 
     def _with_settings(self, member: Member) -> Member:
