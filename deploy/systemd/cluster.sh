@@ -3,7 +3,7 @@
 #
 #   cluster.sh certificate NAME [ADDRESS...]  Issue NAME.pem for a year: a client's, or with addresses a member's.
 #   cluster.sh configure                      Write the files of all members from members.txt and shared.env.
-#   cluster.sh deploy                         Copy them to the hosts, and start or restart the members.
+#   cluster.sh deploy [NAME...]               Copy them to the hosts, and start or restart all or these members.
 set -eu
 umask 077
 CLONE=$(cd "$(dirname "$0")/../.." && pwd)
@@ -48,6 +48,7 @@ certificate() {
     if [ $# -gt 0 ]; then
         set -- -addext extendedKeyUsage=serverAuth,clientAuth -addext "subjectAltName=$(list IP:%s "$@")"
     else
+        test ! -e "$owner.env" || fail "$owner is a member, so name its addresses, or run configure."
         set -- -addext extendedKeyUsage=clientAuth
     fi
     errors=$(openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -CA ca.pem \
@@ -82,7 +83,11 @@ configure() {
         role="ETCD_LEARNER_SERVES_CLIENTS=true
 ETCD_MAX_LEARNERS=$((1 + (voters > replicas ? voters : replicas)))"
     fi
-    test -s root.password || openssl rand -hex 16 >root.password
+    if [ ! -s root.password ]; then
+        # The cluster would keep its password, and deploy would overwrite the hosts' copies of it.
+        test ! -e admin.sh || fail "root.password is missing. Copy it from /etc/etcdpy on a host."
+        openssl rand -hex 16 >root.password
+    fi
     echo "$MEMBERS" | while read -r name address _; do
         certificate "$name" $addresses
         connection "$CONF" "$name" >"$name.sh"
@@ -118,11 +123,15 @@ EOF
 deploy() {
     read_members
     cat members.txt shared.env | cmp -s - .configured || fail "the settings have changed, so run configure first."
+    for name in "$@"; do
+        echo "$MEMBERS" | cut -d' ' -f1 | grep -qxF -e "$name" || fail "$name is not in members.txt."
+    done
     # shellcheck source=/dev/null
     . ./admin.sh
     # The voters come first, because they must allow a replica's name before it can join.
     for member in $(echo "$MEMBERS" | sort -s -k3 | cut -d' ' -f1,2 | tr ' ' =); do
         name=${member%=*}
+        test $# -eq 0 || printf '%s\n' "$@" | grep -qxF "$name" || continue
         host=root@${member#*=}
         scp ca.pem root.password "$name.pem" "$name-key.pem" "$host:/etc/etcdpy/"
         ssh -n "$host" 'chown -h etcdpy /etc/etcdpy/*'
@@ -143,5 +152,5 @@ deploy() {
 
 case ${1-} in
     certificate | configure | deploy) "$@" ;;
-    *) fail "the commands are certificate NAME [ADDRESS...], configure and deploy." ;;
+    *) fail "the commands are certificate NAME [ADDRESS...], configure and deploy [NAME...]." ;;
 esac

@@ -39,7 +39,7 @@ def run(tmp_path):
     def run(command, members, code=0):
         (tmp_path / "members.txt").write_text(members)
         (tmp_path / "events").write_text("")
-        words = ["sh", DEPLOY / "systemd/cluster.sh", command]
+        words = ["sh", DEPLOY / "systemd/cluster.sh", *command.split()]
         done = subprocess.run(
             words, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
         )
@@ -74,6 +74,25 @@ def test_a_second_site_is_added_with_one_restart_at_a_time(run, tmp_path):
     (scraped,) = yaml.safe_load((tmp_path / "prometheus/etcd-targets.yml").read_text())
     assert sorted(scraped["targets"]) == [f"10.0.0.{number}:2381" for number in range(1, 7)]
     assert (tmp_path / "root.password").read_text() == password
+
+
+def test_single_members_are_deployed_while_other_hosts_are_down(run):
+    run("configure", FIRST)
+    assert "m7 is not in members.txt" in run("deploy m2 m7", FIRST, code=1)
+    assert run("deploy m3 m2", FIRST) == "start 10.0.0.2, start 10.0.0.3"
+
+
+def test_the_certificate_of_a_member_needs_its_addresses(run, tmp_path):
+    run("configure", FIRST)
+    before = (tmp_path / "m1.pem").read_text()
+    assert "m1 is a member" in run("certificate m1", FIRST, code=1)
+    assert (tmp_path / "m1.pem").read_text() == before
+
+
+def test_a_lost_root_password_is_not_replaced(run, tmp_path):
+    run("configure", FIRST)
+    (tmp_path / "root.password").unlink()
+    assert "root.password is missing" in run("configure", FIRST, code=1)
 
 
 @pytest.mark.parametrize(
