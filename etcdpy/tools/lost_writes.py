@@ -4,7 +4,7 @@ The *fork* is the last revision that both clusters share. Their keys cannot prov
 point-in-time recovery share keys too. So it comes from the recovery's record, and the keys only confirm it.
 """
 
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
@@ -20,6 +20,7 @@ from etcdpy.operations.fencing.files import read_notes
 from etcdpy.operations.fencing.rule import is_read
 from etcdpy.operations.fencing.writes import write_id
 from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.offline.damage_check import is_bbolt
 from etcdpy.operations.offline.data_directory import MemberLayout, has_member_data, resolve_layout
 from etcdpy.operations.recover.directory import DirectorySource
 from etcdpy.operations.recover.exchange import earlier_copies
@@ -38,7 +39,7 @@ lazy from etcdpy.state.mvcc import Store
 
 DESCRIBE: Final = UnaryRpc("/etcdpy.Recovery/Describe", SnapshotRequest, SnapshotResponse, repeatable=True)
 PAGE_KEYS: Final = 4096  # each page may cross the link between the sites
-OTHER_MEMBER: Final = "try the data of another old member"
+OTHER_MEMBER: Final = "try the data of another old member, first the one that logs the most lost writes"
 
 
 class Write(NamedTuple):
@@ -57,12 +58,13 @@ class LostWrites:
         """`unsure` is the state for a missing key whose deletion a compaction may hide."""
         self.writes: list[Write] = []
         self.others: list[str] = []
-        self.notes = ["Another old member may have later writes."]
+        self.notes = ["Replay from the old member that `etcdpyctl doctor` names. The others may lack writes."]
         self._leased: set[bytes] = set()
         self.current = (header := history.header()).revision
-        response = SnapshotResponse()
-        with suppress(Unimplemented):
+        try:
             response = history.client.try_call(DESCRIBE, SnapshotRequest())
+        except Unimplemented as error:
+            raise CommandError("the member at the endpoint runs etcd or an earlier etcdpy") from error
         with workspace() as scratch, ExitStack() as stack:
             (scratch / RECORD_NAME).write_bytes(response.blob)
             if (notes := read_notes(scratch, header.cluster_id)) is None:
@@ -96,6 +98,8 @@ class LostWrites:
         if not found:
             raise CommandError(f"{name} has no data of a cluster that the one at the endpoints has replaced")
         self.notes += [f"Older data was not read: {data.data_dir}" for data in found[1:]]
+        if is_bbolt(found[0].backend):
+            raise CommandError(f"etcd has written {found[0].data_dir}, and only etcdpy's data can be read")
         source = DirectorySource(str(found[0].data_dir), found[0], 1, stack)
         if damage := "its peers disagree" if source.facts.has_disagreement else source.verified().damage:
             raise CommandError(f"cannot use {source.facts.name} ({damage}); {OTHER_MEMBER}")

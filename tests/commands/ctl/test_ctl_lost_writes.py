@@ -8,8 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from etcdpy.client import EtcdError, prefix
+from etcdpy.client.rpcs import UnaryRpc
 from etcdpy.commands.ctl.main import run_command
 from etcdpy.commands.utl.main import main as etcdpyutl
+from etcdpy.proto.rpc_pb2 import SnapshotRequest, SnapshotResponse
 from tests.operations.fencing.hosts import PATIENT, Site, wait_for_archive
 from tests.operations.join.members import PASSWORD
 from tests.support.waiting import eventually
@@ -171,6 +173,19 @@ def test_damage_is_an_error(failed_over, capfd, tmp_path):
         (path,) = (shutil.copytree(old, tmp_path / name) / "member").glob(pattern)
         path.write_bytes(path.read_bytes().replace(b"shared", b"broken"))
         assert "try the data of another old member" in site.ctl(capfd, tmp_path / name, code=1).err
+
+
+def test_the_data_of_etcd_is_named_as_such(failed_over, capfd, monkeypatch):
+    site, old = failed_over
+    monkeypatch.setattr("etcdpy.storage.bolt.is_database", lambda _head: True)
+    assert "etcd has written" in site.ctl(capfd, old, code=1).err
+
+
+def test_an_endpoint_without_the_call_is_named(failed_over, capfd, monkeypatch):
+    site, old = failed_over
+    unknown = UnaryRpc("/etcdpy.Recovery/Unknown", SnapshotRequest, SnapshotResponse)
+    monkeypatch.setattr("etcdpy.tools.lost_writes.DESCRIBE", unknown)
+    assert "runs etcd or an earlier etcdpy" in site.ctl(capfd, old, code=1).err
 
 
 @pytest.mark.release
