@@ -16,6 +16,7 @@ from etcdpy.operations.offline.database import require_exists
 from etcdpy.operations.offline.lock import lock_for_reading
 from etcdpy.storage.wal.errors import WAY_OUT
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.operations.salvage.report import quoted
 lazy from etcdpy.state.mvcc.errors import Finding
 
 
@@ -42,7 +43,7 @@ def verify(arguments: Sequence[str], options: Options) -> None:
 
 def _as_text(report: DamageReport) -> str:
     lines = [
-        finding.reason if finding.key is None else f"key {_key_text(finding.key)}: {finding.reason}"
+        finding.reason if finding.key is None else f"key {quoted(finding.key)}: {finding.reason}"
         for finding in _distinct(report)
     ]
     if report.records is None:
@@ -67,7 +68,3 @@ def _distinct(report: DamageReport) -> list[Finding]:
     """Return the findings, except those that another one repeats with the key."""
     named = {finding.reason for finding in report.findings if finding.key is not None}
     return [finding for finding in report.findings if finding.key is not None or finding.reason not in named]
-
-
-def _key_text(key: bytes) -> str:
-    return f'"{key.decode(errors="backslashreplace")}"'

@@ -106,10 +106,7 @@ class History[Client: ClusterClient = ClusterClient]:
 
     def count(self, revision: int) -> int:
         """Return the number of keys at a revision."""
-        request = pb.RangeRequest(
-            key=self.selection.start, range_end=self.selection.end, revision=revision, count_only=True
-        )
-        return self._range(request).count
+        return self._count(revision, self.selection.end).count
 
     def has(self, revision: int) -> bool:
         """Return whether a past revision can be read."""
@@ -128,8 +125,8 @@ class History[Client: ClusterClient = ClusterClient]:
         """Return the oldest revision that can be read."""
         return bisect_left(range(self.header().revision), True, 1, key=self.has)
 
-    def _count(self, revision: int) -> pb.RangeResponse:
-        request = pb.RangeRequest(key=self.selection.start, revision=revision, count_only=True)
+    def _count(self, revision: int, end: bytes = b"") -> pb.RangeResponse:
+        request = pb.RangeRequest(key=self.selection.start, range_end=end, revision=revision, count_only=True)
         return self._range(request)
 
     def _range(self, request: pb.RangeRequest) -> pb.RangeResponse:

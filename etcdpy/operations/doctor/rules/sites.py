@@ -24,10 +24,9 @@ def plan_failover(seen: Observations) -> Iterator[Finding]:
     ends = "; ".join("{} in term {} at {}".format(member.name, *report.log_end) for member, report in asked)
     text = f"The best replica is {best.name}. The logs end: {ends}."
     if silent := [member for member in replicas if not (member.metrics and member.metrics.listed)]:
-        text += (
-            f" Doctor could not ask {labels_of(silent)}, whose log may be newer. A replica does not respond"
-        )
-        text += " after a restart without a quorum. If you have begun to recover one, go on with that one."
+        text += f" Doctor could not ask {labels_of(silent)}, whose log may be newer."
+        text += " A replica does not respond after a restart without a quorum."
+        text += " If you have begun to recover one, go on with that one."
     paths = [f"--{flag}={path}" for flag in ("data-dir", "wal-dir") if (path := metrics.flags.get(flag))]
     recover = shlex.join(["etcdpyutl", "recover", metrics.flags.get("data-dir", "DIR"), *paths, "--in-place"])
     backup = " Add its --backup-url as a second source, which can have later writes." if best.backup else ""
