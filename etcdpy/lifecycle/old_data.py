@@ -9,11 +9,10 @@ from contextlib import suppress
 from typing import Final
 lazy from pathlib import Path
 
-from etcdpy.foundation.paths import is_present, read_file
+from etcdpy.foundation.paths import read_file
 from etcdpy.operations.fencing import files
 from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, LogTail
 from etcdpy.server.startup.bootstrap import DataDirectoryError, layout
-from etcdpy.server.startup.fence import EXEMPTIONS_NAME, RECORD_NAME
 from etcdpy.storage import wal
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
@@ -74,18 +73,6 @@ def finish_interrupted(config: Config) -> None:
                 exchange.finish_own(mark.kept_name, _COMMAND)
         except CommandError as error:
             raise DataDirectoryError(str(error)) from error
-
-
-def carry_over(member: Member) -> None:
-    """Give a former voter what it knew about recoveries. Call this before its guard is created."""
-    where = layout(member.config)
-    mark = files.read_set_aside(where)
-    if mark.cluster_id != member.cluster_id:
-        return
-    old_dir = Exchange(where).log_of(mark.kept_name)
-    for name in (RECORD_NAME, EXEMPTIONS_NAME) if _leaving_id(old_dir) else ():
-        if is_present(old_dir / name) and not is_present(where.wal_dir / name):
-            wal.replace_file(wal.RealFiles(), where.wal_dir / name, read_file(old_dir / name))
 
 
 async def delete_demoted(member: Member) -> None:

@@ -348,7 +348,6 @@ class Server:
         self.peers = PeerPort(host, self.member, self.log, tls)
         self._shutdown.add(Stop.PEER_PORT, self.peers.stop)
         transport = self.peers.transport
-        old_data.carry_over(self.member)
         self._guard = Guard(runtime, platform.files, transport.client)
         self._shutdown.add(Stop.FENCING, self._guard.stop)
         transport.guard = self._guard
