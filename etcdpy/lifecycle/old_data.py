@@ -28,7 +28,8 @@ _COMMAND: Final = "rejoin"
 
 def mark_leaving(member: Member) -> None:
     """Raises OSError."""
-    wal.replace_file(wal.RealFiles(), layout(member.config).wal_dir / LEAVING_NAME, b"%x" % member.member_id)
+    ids = b"%x %x" % (member.cluster_id, member.member_id)
+    wal.replace_file(wal.RealFiles(), layout(member.config).wal_dir / LEAVING_NAME, ids)
 
 
 def unmark_leaving(member: Member) -> None:
@@ -37,7 +38,7 @@ def unmark_leaving(member: Member) -> None:
 
 
 def is_leaving(member: Member) -> bool:
-    return _leaving_id(layout(member.config).wal_dir) == member.member_id
+    return _leaving_id(layout(member.config).wal_dir, member.cluster_id) == member.member_id
 
 
 def set_aside(config: Config, log: Logger, cluster_id: int) -> None:
@@ -80,15 +81,18 @@ async def delete_demoted(member: Member) -> None:
     where = layout(member.config)
     try:
         for copy in earlier_copies(where):
-            if member.state.membership.is_removed(_leaving_id(copy.wal_dir)):
+            if member.state.membership.is_removed(_leaving_id(copy.wal_dir, member.cluster_id)):
                 await asyncio.to_thread(Exchange(where).delete_copy, copy.data_dir.name)
                 member.log.info("deleted the data that this member had as a voter", path=str(copy.data_dir))
     except OSError as error:
         member.log.warn("failed to delete the data that this member had as a voter", error=error)
 
 
-def _leaving_id(wal_dir: Path) -> int:
-    """Return the id of the member that has stored the mark, or 0."""
+def _leaving_id(wal_dir: Path, cluster_id: int) -> int:
+    """Return the id of the member of this cluster that has stored the mark, or 0.
+
+    A recovered cluster also lists the old members as removed, but it may lack their last writes.
+    """
     with suppress(FileNotFoundError, ValueError):
-        return int(read_file(wal_dir / LEAVING_NAME), 16)
+        return int(read_file(wal_dir / LEAVING_NAME).removeprefix(b"%x " % cluster_id), 16)
     return 0
