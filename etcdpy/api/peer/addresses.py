@@ -4,7 +4,6 @@ import socket
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from itertools import compress
 from typing import Final
 
 from etcdpy.net.dialing import dial_blocking
@@ -33,12 +32,17 @@ def _with_addresses(peer_urls: Iterable[str]) -> set[tuple[str, int]]:
 
 def find_listening(peer_urls: Iterable[str]) -> str:
     """Return the URLs that accept a connection, separated by commas."""
-    urls = sorted(set(valid_urls(peer_urls)))
+    return ", ".join(url for url, error in probe(peer_urls).items() if error is None)
+
+
+def probe(urls: Iterable[str]) -> dict[Url, Exception | None]:
+    """Return for each valid URL why it accepts no connection, or None if it does."""
+    valid = sorted(set(valid_urls(urls)))
     with ThreadPoolExecutor() as pool:
-        return ", ".join(compress(urls, pool.map(_accepts, urls)))
+        return dict(zip(valid, pool.map(_dial, valid), strict=True))
 
 
-def _accepts(url: Url) -> bool:
+def _dial(url: Url) -> Exception | None:
     try:
         if url.is_unix:
             with socket.socket(socket.AF_UNIX) as connection:
@@ -46,6 +50,6 @@ def _accepts(url: Url) -> bool:
                 connection.connect(url.host)
         else:
             dial_blocking(url.host, url.port, CONNECT_TIMEOUT_S).close()
-    except OSError, ValueError, OverflowError:
-        return False
-    return True
+    except (OSError, ValueError, OverflowError) as error:
+        return error.with_traceback(None)
+    return None

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.api.peer.addresses import find_listening
+from etcdpy.api.peer.addresses import find_listening, probe
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import RaftError
@@ -91,14 +91,17 @@ def check_voters_stopped(clusters: Iterable[OldMembers]) -> None:
         for member_id in members.peer_urls.keys() - members.learners
         for url in valid_urls(members.peer_urls[member_id])
     }
-    listening = valid_urls(find_listening(voters).split(", "))
+    listening = [url for url, error in probe(voters).items() if error is None]
     check_stopped(url for url in listening if not _is_waiting(url, voters[url]))
 
 
 def _is_waiting(peer_url: Url, client_urls: Iterable[str]) -> bool:
-    """A member without data opens only its peer port. One with data accepts clients even without a quorum."""
-    reachable = [url for url in valid_urls(client_urls) if peer_url.is_local or not url.is_local]
-    return bool(reachable) and not find_listening(reachable)
+    """A member without data opens only its peer port. One with data accepts clients even without a quorum.
+
+    A firewall may hide the client port from this host, so only a refusal shows that it is closed.
+    """
+    errors = probe(url for url in valid_urls(client_urls) if peer_url.is_local or not url.is_local).values()
+    return bool(errors) and all(isinstance(error, ConnectionRefusedError) for error in errors)
 
 
 def check_stopped(peer_urls: Iterable[str]) -> None:

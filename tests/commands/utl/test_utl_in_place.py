@@ -256,6 +256,19 @@ def test_going_back_exempts_from_successors_but_the_undo_of_setting_aside_does_n
     assert (exemptions.is_overruling, bool(exemptions.overruled)) == (not is_undo, not is_undo)
 
 
+def test_a_voter_whose_client_port_does_not_respond_may_have_data(monkeypatch):
+    def dial(_host, port, _timeout_s):
+        if port == 2379:
+            raise TimeoutError
+        return socket.socket()
+
+    monkeypatch.setattr("etcdpy.api.peer.addresses.dial_blocking", dial)
+    members = OldMembers()
+    members.add_members([MemberRecord(7, ("http://127.0.0.1:2380",), client_urls=("http://127.0.0.1:2379",))])
+    with pytest.raises(CommandError, match="still running"):
+        check_voters_stopped([members])
+
+
 def test_only_a_voter_that_may_have_data_stops_a_recovery(ports):
     peer_url, client_url = (f"http://127.0.0.1:{port}" for port in ports)
 
