@@ -38,14 +38,6 @@ CHECK_INTERVAL_S: Final = 0.5
 RETRY_S: Final = 5.0
 
 
-class Superseded(PermanentlyRemoved):
-    """Ends a read replica that follows another cluster."""
-
-    def __init__(self, successor_id: int) -> None:
-        super().__init__()
-        self.successor_id = successor_id
-
-
 class Rejoining:
     """Decides whether a member joins again.
 
@@ -61,6 +53,7 @@ class Rejoining:
         self._guard = guard
         self._root_password = root_password
         self._is_leaving = old_data.is_leaving(self._member)
+        self._successor_id = 0  # set when it ends the member to follow that cluster
         self._removing = asyncio.Lock()
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -85,10 +78,9 @@ class Rejoining:
 
     def cluster_to_join(self, error: Exception) -> int:
         """Return the id of the cluster that the member joins after this error, or 0 if it ends for good."""
-        if isinstance(error, Superseded):
-            return error.successor_id
-        is_demoted = isinstance(error, PermanentlyRemoved) and self._is_leaving and self._is_enabled
-        return self._member.cluster_id if is_demoted else 0
+        if not (isinstance(error, PermanentlyRemoved) and self._is_enabled):
+            return 0
+        return self._successor_id or (self._member.cluster_id if self._is_leaving else 0)
 
     async def stop(self) -> None:
         for task in self._tasks:
@@ -119,8 +111,9 @@ class Rejoining:
             await asyncio.sleep(RETRY_S)
         # The old leader may have returned during the checks, and sent more writes.
         elif self._guard.successor_to_follow() == successor_id:
+            self._successor_id = successor_id
             member.stop()
-            member.on_failure(Superseded(successor_id))
+            member.on_failure(PermanentlyRemoved())
 
     async def _find_obstacle(self, cluster_id: int) -> str:
         """Return why this member could not join a cluster without its data, or an empty text."""

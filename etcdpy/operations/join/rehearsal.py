@@ -43,13 +43,11 @@ async def find_obstacle(member: Member, cluster_id: int, root_password: str) -> 
 def _check_room(config: Config, database_bytes: int) -> str:
     """The old data stays while the member joins. A new log has one segment, and reserves the next."""
     where = layout(config)
-    needed: dict[int, int] = {}
-    for directory, size_bytes in ((where.snap_dir, database_bytes), (where.wal_dir, 2 * SEGMENT_BYTES)):
-        if (volume := volume_of(directory)) is not None:
-            needed[volume.device] = needed.get(volume.device, 0) + size_bytes
-            if volume.available_bytes < needed[volume.device]:
-                return (
-                    f"a second copy of its data needs {human_bytes(needed[volume.device])} in {directory}, "
-                    f"but only {human_bytes(volume.available_bytes)} are free"
-                )
+    log_bytes = 2 * SEGMENT_BYTES
+    for directory, size_bytes in ((where.snap_dir, database_bytes + log_bytes), (where.wal_dir, log_bytes)):
+        if (volume := volume_of(directory)) is not None and volume.available_bytes < size_bytes:
+            return (
+                f"a second copy of its data needs {human_bytes(size_bytes)} in {directory}, "
+                f"but only {human_bytes(volume.available_bytes)} are free"
+            )
     return ""
