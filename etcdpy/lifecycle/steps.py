@@ -433,14 +433,13 @@ class Server:
             self.config.advertise_client_urls = parse_urls(self._listeners.urls)
 
     async def _check_recovery(self) -> None:
-        await self._guard.check_start(None if self.backup is None else self.backup.read_revisions)
+        await self._guard.check_start(self.backup)
 
     async def _start_raft(self) -> None:
         self._rejoining.start()
         self._startup.start_raft()
-        archive = None if self.backup is None else self.backup.witness
         self._guard.start(
-            self._listeners.refuse_clients, archive, lambda: ClusterApi(self.config, self._root_password)
+            self._listeners.refuse_clients, self.backup, lambda: ClusterApi(self.config, self._root_password)
         )
         await self._listeners.start_metrics()
         for url in self._listeners.metrics_urls:

@@ -1,10 +1,9 @@
 """The checks before the first start of a member that was recovered or set aside."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.api.peer.recovery import REPORT_PATH
@@ -19,11 +18,8 @@ lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.http1.client import HttpClient
 lazy from etcdpy.operations.fencing.records import Record
+lazy from etcdpy.operations.fencing.witnesses import ArchiveWitness
 lazy from etcdpy.server.startup.advice import learners_ahead, must_join, still_running
-
-if TYPE_CHECKING:
-    # Returns the last revision of each of these timelines that it can read.
-    ReadRevisions = Callable[[Collection[str]], Awaitable[Mapping[str, int]]]
 
 TIMEOUT_S: Final = 2.0
 
@@ -43,7 +39,7 @@ def check_set_aside(config: Config, log: Logger) -> None:
 
 
 async def check_premise(
-    client: HttpClient, own: MemberReport, record: Record, read_revisions: ReadRevisions | None
+    client: HttpClient, own: MemberReport, record: Record, archive: ArchiveWitness | None
 ) -> FenceCause | None:
     """Check that the replaced clusters are down. Return the reason to fence this member, or None.
 
@@ -60,8 +56,8 @@ async def check_premise(
             found.append(MemberReport(History(cluster.cluster_id), peer_urls=(url,)))
 
     async def read_archive() -> None:
-        if read_revisions is not None and record.archived:
-            revisions.update(await read_revisions(record.archived))
+        if archive is not None and record.archived:
+            revisions.update(await archive.read_revisions(record.archived))
 
     with suppress(TimeoutError):
         async with asyncio.timeout(TIMEOUT_S):

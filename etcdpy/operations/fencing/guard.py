@@ -31,7 +31,6 @@ from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
 from etcdpy.server.startup.fence import FenceCause
 lazy from etcdpy.foundation.metrics import Family
 lazy from etcdpy.net.http1.client import HttpClient
-lazy from etcdpy.operations.fencing.first_start import ReadRevisions
 lazy from etcdpy.operations.fencing.records import ArchivedCluster, LogTail, Record
 lazy from etcdpy.operations.fencing.witnesses import ArchiveWitness
 lazy from etcdpy.server.runtime import Runtime
@@ -80,11 +79,11 @@ class Guard:
     def record(self) -> Record | None:
         return None if self._notes is None else self._notes.record
 
-    async def check_start(self, read_revisions: ReadRevisions | None) -> None:
+    async def check_start(self, archive: ArchiveWitness | None) -> None:
         """Raise BootstrapError if a recovered member must not start. Call this when the peer port is open."""
         node = self._member.node
         if self.record is not None and node.is_alone and node.term <= BOOTSTRAP_TERM:
-            cause = await check_premise(self._client, self._report(), self.record, read_revisions)
+            cause = await check_premise(self._client, self._report(), self.record, archive)
             if cause is not None:
                 raise self._fence.mark(self._member.log, cause)
 

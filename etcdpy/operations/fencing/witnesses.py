@@ -1,7 +1,7 @@
 """The sources, apart from its peers, from which a member can learn of a recovery."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, Protocol
 
 from etcdpy.config.value_types import ConfigError
@@ -10,7 +10,9 @@ lazy from etcdpy.server.member.member import Member
 
 
 class ArchiveWitness(Protocol):
-    """The backup archive. Each method returns None if it cannot be read, and may take for ever."""
+    """The backup archive. Each method returns nothing if it cannot be read, and may take for ever."""
+
+    async def read_revisions(self, timeline_ids: Collection[str]) -> Mapping[str, int]: ...
 
     async def list_clusters(self) -> list[ArchivedCluster] | None: ...
 

@@ -44,7 +44,7 @@ FREE_SHARE = 0.25
 
 
 class Backup:
-    """The continuous backup of one member. Raises ConfigError."""
+    """The continuous backup of one member, and its `fencing.witnesses.ArchiveWitness`. Raises ConfigError."""
 
     archiver: Archiver
     methods: list[Method]
@@ -53,7 +53,7 @@ class Backup:
     def __init__(self, config: Config, log: Logger) -> None:
         archive = open_archive(config)
         self._archive = archive
-        self.witness = Witness(archive)
+        self._surveys: dict[str, Survey] = {}  # of the timelines that `list_clusters` has read
         retention = duration_text(config.backup_retention_s)
         recipients = list(archive.recipients.names)
         log.info("backup is enabled", url=archive.store.url, retention=retention, recipients=recipients)
@@ -68,6 +68,29 @@ class Backup:
         """Return the last revision of each of these timelines, or nothing if the archive cannot be read."""
         revisions = await _read_in_thread(partial(find_revisions, self._archive, timeline_ids))
         return {} if isinstance(revisions, Exception) else revisions
+
+    async def list_clusters(self) -> list[ArchivedCluster] | None:
+        clusters = await _read_in_thread(lambda: list(self._read_clusters()))
+        return None if isinstance(clusters, Exception) else clusters
+
+    async def read_revision(self, timeline_id: str) -> int | None:
+        known = self._surveys[timeline_id]
+        found = await _read_in_thread(partial(look, self._archive, known, lists=known.base is None))
+        if not isinstance(found, Survey):
+            return None
+        self._surveys[timeline_id] = found
+        return found.end.revision
+
+    def _read_clusters(self) -> Iterator[ArchivedCluster]:
+        for timeline_id in self._archive.timeline_ids():
+            with suppress(BackupError):  # an unreadable timeline must not hide the others
+                if timeline_id not in self._surveys:
+                    self._surveys[timeline_id] = Survey.of_new(self._archive.read_timeline(timeline_id))
+                timeline = self._surveys[timeline_id].timeline
+                replaced = frozenset(History(*ids) for ids in timeline.replaced if len(ids) == 2)
+                yield ArchivedCluster(
+                    timeline_id, History(timeline.cluster_id, timeline.history_id), replaced
+                )
 
     def attach(self, runtime: Runtime, platform: Platform) -> None:
         """Create the archiver for a member that has not started yet."""
@@ -110,37 +133,6 @@ class Backup:
         self.archiver.close(closed.set)
         with suppress(TimeoutError):
             await asyncio.wait_for(closed.wait(), ABORT_S if finished.is_set() else 0)
-
-
-class Witness:
-    """Shows recoveries in the archive. It implements `fencing.witnesses.ArchiveWitness`."""
-
-    def __init__(self, archive: Archive) -> None:
-        self._archive = archive
-        self._surveys: dict[str, Survey] = {}
-
-    async def list_clusters(self) -> list[ArchivedCluster] | None:
-        clusters = await _read_in_thread(lambda: list(self._read_clusters()))
-        return None if isinstance(clusters, Exception) else clusters
-
-    async def read_revision(self, timeline_id: str) -> int | None:
-        known = self._surveys[timeline_id]
-        found = await _read_in_thread(partial(look, self._archive, known, lists=known.base is None))
-        if not isinstance(found, Survey):
-            return None
-        self._surveys[timeline_id] = found
-        return found.end.revision
-
-    def _read_clusters(self) -> Iterator[ArchivedCluster]:
-        for timeline_id in self._archive.timeline_ids():
-            with suppress(BackupError):  # an unreadable timeline must not hide the others
-                if timeline_id not in self._surveys:
-                    self._surveys[timeline_id] = Survey.of_new(self._archive.read_timeline(timeline_id))
-                timeline = self._surveys[timeline_id].timeline
-                replaced = frozenset(History(*ids) for ids in timeline.replaced if len(ids) == 2)
-                yield ArchivedCluster(
-                    timeline_id, History(timeline.cluster_id, timeline.history_id), replaced
-                )
 
 
 def _read_replaced(member: Member) -> tuple[History, ...]:
