@@ -6,8 +6,6 @@ import os
 import signal
 import sys
 from collections.abc import Callable
-from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 from etcdpy.config import process
@@ -99,70 +97,59 @@ async def _run(
     # directory is new or belongs to etcd, so that is left until the start has succeeded.
     if os.access(where.lock, os.W_OK):
         crash_note.arm()
-    start_member = partial(start, config, log, root_password=root_password, is_program=True)
-    hooks = _Hooks(signalled, faults, crash_note, on_ready, on_failure)
-    while (result := await _run_member(config, log, loop.create_task(start_member()), hooks)) is None:
+    while True:  # each member that ends to join again is followed by a new one
+        # The first member of a new cluster waits here for its peers, so a signal must be able to end that.
+        starting = loop.create_task(start(config, log, root_password=root_password, is_program=True))
+        await _first(signalled, starting)
+        if not starting.done():
+            starting.cancel()
+            await asyncio.wait([starting])
+            return signalled.result()
+        try:
+            server = starting.result()
+        except StartError as error:
+            text = start_error_text(error, config)
+            log.error("failed to start etcd", error=text)
+            on_failure(text)
+            return EXIT_FAILURE
+        except Exception as error:
+            crash_note.write(error)
+            raise
+        crash_note.arm()
+        faults.member = server.member
+        if server._audit is not None:
+            on_hangup(loop, server._audit.reopen)
+        server._listeners.every(heap.CHECK_INTERVAL_S, heap.HeapTrimmer().check)
+        if not server.failed.done():
+            process.notify_init(log)
+            if on_ready is not None:
+                on_ready(server)
+                on_ready = None
+        await _first(signalled, server.failed)
+        if server.failed.done() and not server.will_rejoin:
+            faults.exit_if_out_of_memory()
+            log.warn("server error", error=server.failed.result())
+            if may_be_damage(server.failed.result()):
+                crash_note.write(server.failed.result())
+        if (result := await _end(server, signalled, on_failure)) is not None:
+            return result
         faults.member = None
+        del server, starting
         gc.collect()  # the old member's index would otherwise stay in memory beside the new one
-    return result
 
 
-@dataclass(slots=True)
-class _Hooks:
-    """What belongs to the process, and so outlasts a member that joins again."""
-
-    signalled: asyncio.Future[signal.Signals]
-    faults: ExceptionHandler
-    crash_note: CrashNote
-    on_ready: _OnReady
-    on_failure: Callable[[str], None]
-
-
-async def _run_member(
-    config: Config, log: Logger, starting: asyncio.Task[Server], hooks: _Hooks
+async def _end(
+    server: Server, signalled: asyncio.Future[signal.Signals], on_failure: Callable[[str], None]
 ) -> signal.Signals | int | None:
-    """Return the signal or the exit status that ends the program, or None if the member joins again."""
-    signalled, faults, crash_note = hooks.signalled, hooks.faults, hooks.crash_note
-    # The first member of a new cluster waits here for its peers, so a signal must be able to end the wait.
-    await _first(signalled, starting)
-    if not starting.done():
-        starting.cancel()
-        await asyncio.wait([starting])
-        return signalled.result()
-    try:
-        server = starting.result()
-    except StartError as error:
-        text = start_error_text(error, config)
-        log.error("failed to start etcd", error=text)
-        hooks.on_failure(text)
-        return EXIT_FAILURE
-    except Exception as error:
-        crash_note.write(error)
-        raise
-    crash_note.arm()
-    faults.member = server.member
-    if server._audit is not None:
-        on_hangup(asyncio.get_running_loop(), server._audit.reopen)
-    server._listeners.every(heap.CHECK_INTERVAL_S, heap.HeapTrimmer().check)
-    if not server.failed.done():
-        process.notify_init(log)
-        if hooks.on_ready is not None:
-            hooks.on_ready(server)
-            hooks.on_ready = None
-    await _first(signalled, server.failed)
-    if server.failed.done() and not server.will_rejoin:
-        faults.exit_if_out_of_memory()
-        log.warn("server error", error=server.failed.result())
-        if may_be_damage(server.failed.result()):
-            crash_note.write(server.failed.result())
+    """Stop the member. Return the signal or the exit status of the program, or None if it joins again."""
     if signalled.done():
-        log.info("received signal; shutting down", signal=process.SIGNAL_NAMES[signalled.result()])
+        server.log.info("received signal; shutting down", signal=process.SIGNAL_NAMES[signalled.result()])
     is_closed = await _close(server)
     if signalled.done():
         return signalled.result() if is_closed else EXIT_FAILURE
     if server.will_rejoin:
         return None if is_closed else EXIT_FAILURE
-    hooks.on_failure(error_text(server.failed.result()))
+    on_failure(error_text(server.failed.result()))
     return EXIT_REMOVED if isinstance(server.failed.result(), PermanentlyRemoved) else EXIT_FAILURE
 
 

@@ -39,14 +39,10 @@ RETRY_S: Final = 5.0
 
 
 class Rejoining:
-    """Decides whether a member joins again.
-
-    Attributes:
-        is_program: whether the member's caller would start it again. A program that embeds it does not.
-    """
+    """Decides whether a member joins again."""
 
     def __init__(self, runtime: Runtime, guard: Guard, root_password: str) -> None:
-        self.is_program = False
+        self.is_program = False  # only `program` starts a member again, and no program that embeds it
         self._runtime = runtime
         self._member = runtime.member
         self._config = runtime.member.config
