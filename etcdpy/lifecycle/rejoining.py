@@ -151,7 +151,6 @@ class Rejoining:
 
     async def _remove_self(self) -> None:
         """Store the mark first, so that a member that is killed after its removal still joins again."""
-        was_leaving = self._is_leaving
         try:
             old_data.mark_leaving(self._member)
         except OSError as error:
@@ -160,13 +159,11 @@ class Rejoining:
         self._member.log.info("removing this voter, to join again as a read replica")
         outcome: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         self._runtime.api.change_members(MemberRemoveRequest(ID=self._member.member_id), outcome.set_result)
-        if outcome.done() and not was_leaving:  # refused before it was proposed
-            self._stay()
         if (refusal := (await asyncio.shield(outcome)).error) is not None:
             raise refusal
 
     async def _forget_lost_removal(self) -> None:
-        """Delete the mark of a removal that a crash or a timeout has left open, if it has not happened.
+        """Delete the mark of a removal that has not happened, after a refusal, a timeout or a crash.
 
         A leader that still had that entry commits it when it reaches a quorum, which the first read proves.
         After the second read, this member has applied it.
@@ -177,12 +174,9 @@ class Rejoining:
                     return
                 await asyncio.sleep(CHECK_INTERVAL_S)
             if not self._member.is_removed:
-                self._stay()
-
-    def _stay(self) -> None:
-        with suppress(OSError):  # the next check tries again
-            old_data.unmark_leaving(self._member)
-            self._is_leaving = False
+                with suppress(OSError):  # the next check tries again
+                    old_data.unmark_leaving(self._member)
+                    self._is_leaving = False
 
 
 def _installation() -> tuple[int, int] | None:

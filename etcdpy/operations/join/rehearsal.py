@@ -1,7 +1,7 @@
 """Checks that a running member could join a cluster without its data, before it gives that data up."""
 
 from etcdpy.client.errors import EtcdError
-from etcdpy.operations.join.cluster_api import ClusterApi, describe_denial, describe_failures, is_denial
+from etcdpy.operations.join.cluster_api import ClusterApi, describe_denial, is_denial
 from etcdpy.operations.join.decision import QUOTA_MARGIN_PERCENT, Applicant, check_quota
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
@@ -9,7 +9,6 @@ from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage.backend.volume import volume_of
 from etcdpy.storage.wal import SEGMENT_BYTES
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.operations.join.cluster_api import Listing
 lazy from etcdpy.server.member.member import Member
 
 
@@ -17,7 +16,6 @@ async def find_obstacle(member: Member, cluster_id: int, root_password: str) -> 
     """Return what would keep the member from joining, or an empty text. Raises ConfigError."""
     config = member.config
     api = ClusterApi(config, root_password)
-    listings: list[Listing] = []
     try:
         listed = await api.list_members(url for url in api.join_urls if url not in config.client_urls)
         listings = [listing for listing in listed if listing.member_id != member.member_id]
@@ -29,8 +27,7 @@ async def find_obstacle(member: Member, cluster_id: int, root_password: str) -> 
     except EtcdError as error:
         if is_denial(error):
             return describe_denial(error)
-        cause = describe_failures(listings) or error
-        return f"no other member of cluster {cluster_id:x} works at the URLs of --join: {cause}"
+        return f"no other member of cluster {cluster_id:x} works at the URLs of --join: {error}"
     finally:
         await api.close()
     applicant = Applicant(config.name, (), quota_bytes=config.quota_backend_bytes or QUOTA_BYTES_DEFAULT)

@@ -88,9 +88,8 @@ class Backup:
                     self._surveys[timeline_id] = Survey.of_new(self._archive.read_timeline(timeline_id))
                 timeline = self._surveys[timeline_id].timeline
                 replaced = frozenset(History(*ids) for ids in timeline.replaced if len(ids) == 2)
-                yield ArchivedCluster(
-                    timeline_id, History(timeline.cluster_id, timeline.history_id), replaced
-                )
+                history = History(timeline.cluster_id, timeline.history_id)
+                yield ArchivedCluster(timeline_id, history, replaced)
 
     def attach(self, runtime: Runtime, platform: Platform) -> None:
         """Create the archiver for a member that has not started yet."""
