@@ -223,6 +223,17 @@ async def test_the_marker_of_an_earlier_release_holds_and_gets_the_id_of_the_new
     assert (old.takes_part(), old.fence.read().by) == ((False, False), (NEW_ID,))
 
 
+@pytest.mark.parametrize("is_rewind", [False, True])
+@run_async
+async def test_a_fence_advises_a_replay_unless_the_recovery_went_back_in_time(old, monkeypatch, is_rewind):
+    monkeypatch.setattr(guard, "read_tail", lambda *_: LogTail(OLD, 1, {1: 101, 2: 102}))
+    record = replace(RECORD, logs=(LogTail(OLD, 1, {1: 101}),), is_rewind=is_rewind)
+    old.answers["url-2"] = replace(RECOVERED, record=record)
+    await old.start()
+    await old.receive_answers()
+    assert ("lost-writes" in str(old.fence.explain(old.fence.read()))) != is_rewind
+
+
 @run_async
 async def test_a_member_is_fenced_even_if_it_cannot_store_that(old, monkeypatch):
     await old.start()

@@ -5,8 +5,11 @@ import sys
 
 import pytest
 
+from etcdpy.commands.ctl.main import run_command
 from etcdpy.commands.utl.main import main as etcdpyutl
+from etcdpy.server.startup.fence import RECORD_NAME
 from tests.operations.fencing.hosts import REFUSED, SPLIT_BRAIN, Site, wait_for_archive
+from tests.operations.join.members import killed_at
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.land
@@ -23,6 +26,13 @@ from etcdpy.commands import cli
 sys.exit(cli.main(sys.argv[1:]))
 """
 ALERT = (sys.executable, "-c", _ALERT)
+# This member finds its disk full for as long as a file exists.
+_CRAMPED = """
+import os, sys, types
+from etcdpy.operations.join import rehearsal
+flag = sys.argv.pop(1)
+rehearsal.volume_of = lambda _: types.SimpleNamespace(available_bytes=0) if os.path.exists(flag) else None
+"""
 
 
 class TwoSites(Site):
@@ -41,10 +51,10 @@ class TwoSites(Site):
         self.power_on(*replicas)
         self.ready(*replicas)
 
-    def power_on(self, *members, via=()):
+    def power_on(self, *members, via=(), command=ALERT):
         flags = ("--learner-serves-clients", self.join(*via or self.members), *self.credentials)
         for member in members:
-            self.run(member, *flags, command=ALERT)
+            self.run(member, *flags, command=command)
 
     def fail_over(self, member):
         self.kill(member)
@@ -96,6 +106,74 @@ def test_a_replica_that_lags_far_and_has_restarted_follows(tmp_path):
         site.wait_for(other, "now serving peer/client/metrics")
         site.fail_over(best)
         site.check_follows(other, best)
+
+
+@pytest.mark.release
+def test_a_replica_keeps_its_data_until_its_login_works_and_its_disk_has_room(tmp_path):
+    with TwoSites(tmp_path, 2, is_secure=True) as site:
+        _, best, other = site.members
+        site.begin()
+        site.kill_all()
+        site.fail_over(best)
+        password = (tmp_path / "password").read_text()
+        (tmp_path / "password").write_text("stale")
+        (tmp_path / "full").touch()
+        site.power_on(other, command=(sys.executable, "-c", _CRAMPED + _ALERT, str(tmp_path / "full")))
+        site.wait_for(other, "refuses the credentials of --join")
+        (tmp_path / "password").write_text(password)
+        site.wait_for(other, "a second copy of its data needs")
+        assert not list(site.data(other).glob("member.before*"))
+        (tmp_path / "full").unlink()
+        site.ready(other)
+        site.check_follows(other, best)
+        assert len(list(site.data(other).glob("member.before*"))) == 1
+
+
+@pytest.mark.release
+def test_a_replica_that_has_set_its_data_aside_joins_only_the_cluster_that_it_has_chosen(tmp_path):
+    with TwoSites(tmp_path, 2) as site:
+        voter, best, other = site.members
+        site.begin()
+        site.kill_all()
+        site.fail_over(best)
+        chosen = site.cluster_id(best)
+        site.power_on(other, command=killed_at("set this member's data aside"))
+        assert other.process.wait(90) == -9
+        site.kill(best)
+        site.lose_data(voter)
+        site.run(voter, site.initial(voter))
+        site.ready(voter)
+        site.power_on(other)
+        site.wait_for(other, f"cluster {chosen} does not answer at the URLs of --join")
+        site.power_on(best)
+        site.ready(best, other)
+        assert site.cluster_id(other) == chosen
+
+
+@pytest.mark.release
+def test_a_point_in_time_recovery_on_a_lagging_replica_leads_to_no_replay(tmp_path, capfd):
+    url = (tmp_path / "archive").as_uri()
+    (tmp_path / "archive").mkdir()
+    with TwoSites(tmp_path, 1, f"--backup-url={url}", "--backup-interval=100ms") as site:
+        voter, replica = site.members
+        site.begin()
+        wait_for_archive(url, 2)
+        site.stop_member(replica)
+        site.write(voter, "undone", 3)
+        wait_for_archive(url, 5)
+        site.kill(voter)
+        site.recover(replica, url, "--revision=3")
+        site.power_on(replica)
+        site.ready(replica)
+        site.boot(voter, command=ALERT)
+        site.check_fenced(voter)
+        site.kill(voter)
+        assert "lost-writes" not in site.log(voter)
+        assert run_command([f"--endpoints={site.url(replica)}", "lost-writes", str(site.data(voter))]) == 1
+        assert "meant to undo" in capfd.readouterr().err
+        site.rejoin(voter, replica)
+        eventually((site.data(voter) / "member/wal" / RECORD_NAME).exists, 60)
+        assert "left-out-writes" not in site.findings(replica, voter)
 
 
 @pytest.mark.release
