@@ -17,7 +17,7 @@ from etcdpy.operations.backup.applying import apply_entries
 from etcdpy.operations.backup.store_reader import StoreReader
 from etcdpy.operations.backup.workspace import workspace
 from etcdpy.operations.fencing.files import read_notes
-from etcdpy.operations.fencing.rule import is_read
+from etcdpy.operations.fencing.rule import count_unread, is_read
 from etcdpy.operations.fencing.writes import write_id
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.offline.damage_check import is_bbolt
@@ -72,8 +72,9 @@ class LostWrites:
             self.fork = notes.record.revision
             source = self._open(directory, wal_dir, notes.record, stack)
             self.name = source.facts.name
-            if (index := _find_shared_index(source, notes.record)) is None:
+            if (shared := _find_fork(source, notes.record)) is None:
                 return
+            index, self.fork = shared
             state = stack.enter_context(source.open_base(scratch))
             entries = source.entries_after(state.backend.consistent_index)
             apply_entries(state, takewhile(lambda entry: entry.index <= source.facts.committed, entries))
@@ -97,10 +98,13 @@ class LostWrites:
                 found.append(data)
         if not found:
             raise CommandError(f"{name} has no data of a cluster that the one at the endpoints has replaced")
-        self.notes += [f"Older data was not read: {data.data_dir}" for data in found[1:]]
-        if is_bbolt(found[0].backend):
-            raise CommandError(f"etcd has written {found[0].data_dir}, and only etcdpy's data can be read")
-        source = DirectorySource(str(found[0].data_dir), found[0], 1, stack)
+        while found:
+            if is_bbolt((data := found.pop(0)).backend):
+                raise CommandError(f"etcd has written {data.data_dir}, and only etcdpy's data can be read")
+            source = DirectorySource(str(data.data_dir), data, 1, stack)
+            if source.has_written or source.facts.damage:  # a repeated `recover` leaves data without writes
+                break
+        self.notes += [f"Older data was not read: {data.data_dir}" for data in found]
         if damage := "its peers disagree" if source.facts.has_disagreement else source.verified().damage:
             raise CommandError(f"cannot use {source.facts.name} ({damage}); {OTHER_MEMBER}")
         if source.needs_salvage:
@@ -157,8 +161,8 @@ class LostWrites:
             record_later_writes(history, plan, baseline, self.current)
 
 
-def _find_shared_index(source: DirectorySource, record: Record) -> int | None:
-    """Return the log index of the fork, or None if no write is lost. Adds the entries after it to `facts`."""
+def _find_fork(source: DirectorySource, record: Record) -> tuple[int, int] | None:
+    """Return the fork's index and revision, or None if no write is lost. Adds later entries to `facts`."""
     facts = source.facts
     logs = [log for log in record.logs if log.is_kept]
     # Any recovery keeps all of a log without writes, so such a log does not show a failover.
@@ -177,10 +181,10 @@ def _find_shared_index(source: DirectorySource, record: Record) -> int | None:
         raise CommandError(f"the log of {facts.name} lacks its last entry; {OTHER_MEMBER}")
     if is_read(tail, kept):
         return None
-    # A record inherits the logs of earlier recoveries, but has only the revision of the last one.
+    # A later recovery has compacted the deletions of the cluster in between, unless that one had no writes.
     known = {facts.cluster_id, *(source.record.cluster_ids if source.record else ())}
-    if any(log.history.cluster_id not in known for log in logs):
-        raise CommandError(f"the cluster was recovered again, and no longer knows where it left {facts.name}")
+    if any(count_unread(log, ()) for log in logs if log.history.cluster_id not in known):
+        raise CommandError(f"the cluster was used and recovered again after it had left {facts.name}")
     if not is_read(ends[max(ends)], [tail]):
         raise CommandError(f"{facts.name} does not continue the recovered log; {OTHER_MEMBER}")
-    return max(ends)
+    return max(ends), ends[max(ends)].revision or record.revision

@@ -88,6 +88,7 @@ def decode_tail(values: Fields) -> LogTail:
         terms={int(term): int(index) for term, index in values.get("terms", ())},
         members=frozenset(map(int, values.get("members", ()))),
         is_kept=bool(values.get("is_kept")),
+        revision=int(values.get("revision", 0)),
     )
 
 

@@ -41,6 +41,7 @@ class LogTail:
     terms: Mapping[int, int] = field(default_factory=dict)
     members: frozenset[int] = frozenset()
     is_kept: bool = False
+    revision: int = 0  # in a record, that of the recovery which has read this log; 0 before 0.12.0
 
 
 class SnapshotMark(NamedTuple):

@@ -92,7 +92,7 @@ class Scope:
         urls = {url for old in self.replaced for url in old.members.urls}
         urls.update(*(record.peer_urls for record in earlier))
         histories = frozenset(self._histories()).union(*(record.histories for record in earlier))
-        logs = list(self._logs(left_out))
+        logs = list(self._logs(left_out, chosen.revision_max))
         snapshots = [mark for record in earlier for mark in record.snapshots]
         snapshots += [
             SnapshotMark(old.facts.members, old.facts.committed, revision)
@@ -125,12 +125,12 @@ class Scope:
             if archive.facts.name in self.replaced_names:
                 yield from archive.later_histories()
 
-    def _logs(self, left_out: Mapping[str, int | None]) -> Iterator[LogTail]:
+    def _logs(self, left_out: Mapping[str, int | None], revision: int) -> Iterator[LogTail]:
         """Yield only logs that this report accounts for, because a fenced member counts only other writes."""
         for old in {old.facts.name: old for old in self.replaced}.values():
             if old.facts.cluster_id and old.facts.name in left_out:
                 is_kept = left_out[old.facts.name] == 0
-                yield replace(_shortened(old.facts.tail), is_kept=is_kept)
+                yield replace(_shortened(old.facts.tail), is_kept=is_kept, revision=revision)
                 for log in old.record.logs if old.record else ():
                     yield replace(log, is_kept=log.is_kept and is_kept)
 

@@ -41,12 +41,13 @@ class Failover(Site):
         self.serve(self.member)
         return self.directory / name
 
-    def fail_over(self, replica, name):
+    def fail_over(self, replica, name, recoveries=1):
         """Cut the power, keep the member's data under this name, and recover the replica in its place."""
         self.kill_all()
         self.data(self.member).rename(self.directory / name)
         shutil.copytree(replica, self.data(self.member))
-        self.recover(self.member, self.data(self.member), *self.more)
+        for _ in range(recoveries):
+            self.recover(self.member, self.data(self.member), *self.more)
         self.serve(self.member)
         return self.directory / name
 
@@ -80,7 +81,7 @@ def files_of(directory):
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
-def lose_writes(site, *, compacts=False):
+def lose_writes(site, *, compacts=False, recoveries=1):
     """Return the directory of an old member, with lost writes of each kind."""
     site.serve(site.member)
     with site.client() as client:
@@ -97,7 +98,7 @@ def lose_writes(site, *, compacts=False):
         client.user_add("alice", "secret")
         if compacts:
             client.compact(client.get("any").header.revision)
-    old = site.fail_over(replica, "old")
+    old = site.fail_over(replica, "old", recoveries)
     with site.client() as client:
         client.put("rewritten", "new")
         client.delete("removed")
@@ -109,7 +110,7 @@ def lose_writes(site, *, compacts=False):
 @pytest.fixture(scope="module")
 def failed_over(tmp_path_factory):
     with Failover(tmp_path_factory.mktemp("lost")) as site:
-        yield site, lose_writes(site)
+        yield site, lose_writes(site, recoveries=2)  # as an operator does after an interruption
 
 
 def test_the_writes_are_listed_and_replayed_once(failed_over, capfd):
