@@ -5,11 +5,12 @@ import os
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 from fastapi import FastAPI, Request
 from pydantic import BaseModel, PositiveFloat
 
-from etcdpy.client import AsyncClient, AsyncElection, Problem, op
+from etcdpy.client import AsyncClient, AsyncLeadership, Problem
 
 
 class Shop(BaseModel):
@@ -20,14 +21,16 @@ class Shop(BaseModel):
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, object]]:
-    async def write_reports(election: AsyncElection) -> None:  # runs on one replica at a time
+    async def write_reports(election: AsyncLeadership) -> None:  # runs on one replica at a time
         while True:
-            await client.txn(election.condition, op.put("report", f"{address} at {time.ctime()}"))
+            await election.client.put("report", f"{address} at {time.ctime()}")
             await asyncio.sleep(settings.value.report_seconds)
 
     address = os.environ.get("SHOP_ADDRESS", "127.0.0.1:8000")
+    secret = os.environ.get("SHOP_PASSWORD_FILE")  # of ETCDCTL_USER; unlike a variable, a file can change
+    etcd = AsyncClient.from_env(password=Path(secret)) if secret else AsyncClient.from_env()
     async with (
-        AsyncClient.from_env().namespace("shop/") as client,
+        etcd.namespace("shop/") as client,
         client.config("settings.yaml", Shop.model_validate) as settings,
         client.register("web", address),
         client.while_leader("reporter", write_reports, value=address),

@@ -13,7 +13,7 @@ import sys
 import time
 lazy from threading import Event
 
-from etcdpy.client import Client, Election, op
+from etcdpy.client import Client, Leadership
 
 TTL_S = 5  # how long the job pauses after its replica has died
 INTERVAL_S = 1
@@ -22,11 +22,11 @@ INTERVAL_S = 1
 def main(replica: str) -> None:
     client = Client.from_env().namespace("shop/")
 
-    def write_reports(election: Election, stop: Event) -> None:
+    def write_reports(election: Leadership, stop: Event) -> None:
         print(f"{replica} leads", flush=True)
         while not stop.is_set():
-            # The process can be paused right here. The condition stops the write if another one leads now.
-            client.txn(election.condition, op.put("report", f"written by {replica} at {time.ctime()}"))
+            # The process can be paused right here. The cluster refuses the write if another one leads now.
+            election.client.put("report", f"written by {replica} at {time.ctime()}")
             stop.wait(INTERVAL_S)
 
     # An exit leaves the `with` block, so that the next replica need not wait for the TTL.
