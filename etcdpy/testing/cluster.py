@@ -203,9 +203,8 @@ class Cluster:
             if not member.is_running:
                 raise MemberFailed(f"{member.name} has ended:\n{member.log_tail()}")
             try:
-                with _HTTP.open(f"{member.url}/health?serializable=true", timeout=1) as response:
-                    response.read()
-                    return
+                _HTTP.open(f"{member.url}/health?serializable=true&exclude=NOSPACE", timeout=1).close()
+                return
             except urllib.error.URLError, OSError:
                 time.sleep(LOOK_SECONDS)
         raise MemberFailed(f"{member.name} does not serve:\n{member.log_tail()}")
