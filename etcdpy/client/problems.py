@@ -71,19 +71,20 @@ class Reporter:
             since = known.since if known else time.time_ns() / 1e9
             self._problems._open[self] = Problem(self._what, why, since)
             self._due_at = min(self._due_at, due_at) if known else due_at
-            self._is_logged &= known is not None  # a fork may have dropped the logged problem
+            self._is_logged &= known is not None  # a new problem is logged again
         self._announce(trace)
 
     def resolve(self) -> None:
         """Record that the part works. This is cheap if it had no problem."""
-        if self in self._problems._open and self.drop():
-            _log.warning("%s: works again", self._what)
+        if self in self._problems._open:
+            self.drop("works again")
 
-    def drop(self) -> bool:
-        """Forget the problem without a log line. Return whether it had been logged."""
+    def drop(self, outcome: str = "no longer in use") -> None:
+        """End the problem. If it was logged, log the outcome, because an alert may wait for that line."""
         with self._problems._lock:
-            was_logged, self._is_logged = self._is_logged, False
-            return self._problems._open.pop(self, None) is not None and was_logged
+            was_logged = self._problems._open.pop(self, None) is not None and self._is_logged
+        if was_logged and not self._problems.is_closed:
+            _log.warning("%s: %s", self._what, outcome)
 
     def close(self) -> None:
         """Drop the problem, and ignore later reports."""

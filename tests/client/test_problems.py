@@ -29,6 +29,17 @@ def test_a_problem_is_listed_by_all_copies_and_logged_once_like_its_end(kind, ca
     ]
 
 
+@pytest.mark.parametrize("ending", ["drop", "close"])
+def test_the_end_of_a_problem_is_also_logged_if_its_part_ends(ending, caplog):
+    known = Client()._caller.problems
+    for name, grace_s in (("logged", 0), ("a blip", 1000)):
+        reporter = known.reporter(name)
+        reporter.report("broken", grace_s=grace_s)
+        for _ in range(2):
+            getattr(reporter, ending)()
+    assert caplog.messages == ["logged: broken", "logged: no longer in use"]
+
+
 def test_a_problem_that_ends_within_its_grace_is_neither_listed_nor_logged(caplog):
     known = Client()._caller.problems
     reporter = known.reporter("the part")
