@@ -1,6 +1,5 @@
 """The programs in `examples/` do what they say, as processes of their own."""
 
-import importlib.util
 import json
 import os
 import shlex
@@ -12,6 +11,7 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 from etcdpy.client import prefix
+from tests.client.shop import find_missing_library
 from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
@@ -98,11 +98,6 @@ def test_job_runs_on_one_replica_and_moves_when_that_stops(start, shop):
     # It wrote only after the other one had left.
     candidates = shop.get(prefix("report-leader/"), revision=written.revision)
     assert min(candidates, key=lambda kv: kv.create_revision).value.decode() == remaining
-
-
-def find_missing_library():
-    missing = [name for name in ("fastapi", "httpx2") if not importlib.util.find_spec(name)]
-    return f"{missing[0]} is not installed: pip install -r tests/client/requirements.txt" if missing else ""
 
 
 @needs(find_missing_library)
