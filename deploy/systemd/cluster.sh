@@ -139,7 +139,8 @@ deploy() {
         if ssh "$host" 'cmp -s - /etc/default/etcdpy' <"$name.env"; then
             action='start --no-block'
         elif ssh -n "$host" 'systemctl is-active --quiet etcdpy'; then
-            etcdpyctl endpoint health --cluster || fail "$name was not restarted, because a member is unhealthy."
+            etcdpyctl endpoint health --cluster ||
+                fail "$name was not restarted, because a member is unhealthy. When all are healthy, run deploy again."
             action=restart # returns when the member serves clients
         else
             action='restart --no-block' # the first members wait for each other

@@ -205,7 +205,9 @@ class Cluster:
             try:
                 _HTTP.open(f"{member.url}/health?serializable=true&exclude=NOSPACE", timeout=1).close()
                 return
-            except urllib.error.URLError, OSError:
+            except OSError as error:
+                if isinstance(error, urllib.error.HTTPError):
+                    error.close()
                 time.sleep(LOOK_SECONDS)
         raise MemberFailed(f"{member.name} does not serve:\n{member.log_tail()}")
 

@@ -58,7 +58,7 @@ class LostWrites:
         """`unsure` is the state for a missing key whose deletion a compaction may hide."""
         self.writes: list[Write] = []
         self.others: list[str] = []
-        self.notes = ["Replay from the old member that `etcdpyctl doctor` names. The others may lack writes."]
+        self.notes = ["Replay from the old member with the most lost writes, if there are several."]
         self._leased: set[bytes] = set()
         self.current = (header := history.header()).revision
         try:

@@ -86,7 +86,7 @@ class LostWritesReport(RollbackReport):
             self.say(f"{'delete' if value is None else 'put':<10}{label(key)}{shown} ({remark})\n")
 
     def _title(self) -> str:
-        return f"{count_text(len(self._lost.writes), 'lost write')} in {printable(self._lost.name)}. To do"
+        return f"{count_text(len(self._lost.writes), 'lost write')} in {printable(self._lost.name)}. Replay"
 
     def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:
         writes = [write._asdict() for write in self._lost.writes]

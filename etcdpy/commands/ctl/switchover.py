@@ -3,6 +3,7 @@
 import sys
 from collections.abc import Sequence
 from contextlib import closing
+from textwrap import shorten
 from typing import Final
 
 from etcdpy.client.errors import EtcdError
@@ -27,7 +28,7 @@ _TEXTS: Final = {
     "remove": "Remove {name} for good: {problem}{obstacle}",
     "await-replica": "Wait until {name} works as a replica",
 }
-_CONTINUE: Final = "The switchover is incomplete. When that is repaired, run the same command again"
+_CONTINUE: Final = "The switchover is incomplete. Once all members work, run the same command again"
 
 
 def switchover(arguments: Sequence[str], options: Options) -> None:
@@ -81,7 +82,8 @@ class _Report:
             sys.stderr.write("\n".join(lines) + "\n")
 
     def show_progress(self, event: Step | Exception) -> None:
-        line = f"{self._describe(event)} ..." if isinstance(event, Step) else printable(f"Waiting: {event}")
+        text = f"{self._describe(event)} ..." if isinstance(event, Step) else printable(f"Waiting: {event}")
+        line = shorten(text, 160)  # an error of the client lists every endpoint
         if not self._is_json and line not in self._recent:  # a retry repeats a step and its error
             self._recent = [*self._recent[-1:], line]
             sys.stderr.write(f"{line}\n")

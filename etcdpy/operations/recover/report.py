@@ -344,8 +344,9 @@ def _next_steps(member: NewMember) -> list[str]:
         ]
     return [
         *steps,
-        join,
-        "Clients can keep running. Their watches end as compacted, so they read all keys again. "
+        f"{join} With --learner-serves-clients, they vote only after `etcdpyctl switchover NAME...`.",
+        "Clients can keep running, unless they have dropped this member's URL, as Go's AutoSyncInterval does "
+        "for a replica. Their watches end as compacted, so they read all keys again. "
         "Leases and locks stay valid if the chosen source has them. "
         "If it may lack some, first restart the clients that hold locks.",
     ]
