@@ -24,7 +24,7 @@ from etcdpy.config.harms import judge_start
 from etcdpy.config.value_types import ConfigError
 from etcdpy.lifecycle import old_data, preparation
 from etcdpy.proto.replica_pb2 import BecomeReplicaRequest
-from etcdpy.proto.rpc_pb2 import MemberRemoveRequest
+from etcdpy.proto.rpc_pb2 import AlarmRequest, MemberRemoveRequest
 from etcdpy.server.interfaces.errors import PermanentlyRemoved
 from etcdpy.state.cluster.membership import MemberNotFound
 lazy from etcdpy.api.rpc.grpc.call import Call
@@ -157,9 +157,14 @@ class Rejoining:
             raise RpcError(Code.FAILED_PRECONDITION, f"etcdserver: {error}") from error
         self._is_leaving = True
         self._member.log.info("removing this voter, to join again as a read replica")
+        # A removed member never learns the outcome of its writes. So new ones go elsewhere, and an entry that
+        # changes nothing shows when those in flight have ended.
+        self._member.is_removed = True
+        await result_of(lambda done: self._member.propose_internal("alarm", AlarmRequest(), done))
         outcome: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         self._runtime.api.change_members(MemberRemoveRequest(ID=self._member.member_id), outcome.set_result)
         if (refusal := (await asyncio.shield(outcome)).error) is not None:
+            self._member.is_removed = self._member.state.membership.is_removed(self._member.member_id)
             raise refusal
 
     async def _forget_lost_removal(self) -> None:

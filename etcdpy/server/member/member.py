@@ -106,7 +106,7 @@ class Member:
             exceeds the commit index. `applied_term` is its term.
         is_learner: whether this member is a non-voting learner.
         is_read_replica: whether it is a learner that serves all requests (`--learner-serves-clients`).
-        is_removed: whether it has applied its own removal.
+        is_removed: whether it has applied its own removal, or is about to propose it.
         is_short_of_disk: whether each new write must be checked against the free disk space.
         is_stopped: whether the member has stopped. Its WAL and backend may then be closed at any time.
         leader_found_at: when the current leader became known, on this member's clock.

@@ -3,7 +3,7 @@
 import os
 import shutil
 import sys
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 
@@ -13,6 +13,7 @@ from tests.commands.cli.late_imports import ROOT
 from tests.operations.backup.drill import run_utl
 from tests.operations.join.members import NO_DELAY, Members, killed_at
 from tests.support.waiting import eventually
+from tests.support.writers import Writer
 
 BECOME_REPLICA = rpcs.UnaryRpc("/etcdpy.Replica/BecomeReplica", BecomeReplicaRequest, BecomeReplicaResponse)
 # A member that kills itself before the given rename of the move of its data.
@@ -76,6 +77,23 @@ def two_voters(directory, *flags, command=(), is_secure=False):
         yield site, first, second
 
 
+@contextmanager
+def errors_of_writes(site, *members):
+    """Keep some writes in flight at the first of these members, for as long as it takes them."""
+    errors = []
+
+    def write(_):
+        try:
+            client.put("busy", "")
+        except EtcdError as error:
+            errors.append(str(error))
+
+    with site.connect(*members) as client, ExitStack() as stack:
+        writers = [stack.enter_context(Writer(write)) for _ in range(4)]
+        writers[-1].wait_for_progress()
+        yield errors
+
+
 @pytest.mark.land
 def test_a_voter_becomes_a_replica_in_the_same_process(tmp_path):
     with two_voters(tmp_path, f"--wal-dir={tmp_path / 'log'}") as (site, first, second), site.under_writes():
@@ -85,7 +103,9 @@ def test_a_voter_becomes_a_replica_in_the_same_process(tmp_path):
             site.demote(second, member_id=site.entry(first).id)
         site.demote(second, dry_run=True)
         assert not site.entry(second).is_learner
-        site.demote(second)
+        with errors_of_writes(site, second, first) as errors:
+            site.demote(second)
+        assert not [error for error in errors if "server stopped" in error]
         site.wait_until_replica(second)
 
 
