@@ -9,8 +9,8 @@ In both, this module checks that the join will work, and ends the member. The st
 """
 
 import asyncio
-from collections.abc import Coroutine
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Final
@@ -23,6 +23,7 @@ from etcdpy.api.rpc.grpc.router import Method, OnLearner, RpcType
 from etcdpy.config.harms import judge_start
 from etcdpy.config.value_types import ConfigError
 from etcdpy.lifecycle import old_data, preparation
+from etcdpy.net.tasks import Tasks, cancel_all
 from etcdpy.proto.replica_pb2 import BecomeReplicaRequest
 from etcdpy.proto.rpc_pb2 import AlarmRequest, MemberRemoveRequest
 from etcdpy.server.interfaces.errors import PermanentlyRemoved
@@ -51,7 +52,8 @@ class Rejoining:
         self._is_leaving = old_data.is_leaving(self._member)
         self._successor_id = 0  # set when it ends the member to follow that cluster
         self._removing = asyncio.Lock()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
+        self._run = partial(self._tasks.start, asyncio.get_running_loop())
 
     @property
     def _is_enabled(self) -> bool:
@@ -79,14 +81,7 @@ class Rejoining:
         return self._successor_id or (self._member.cluster_id if self._is_leaving else 0)
 
     async def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-
-    def _run(self, work: Coroutine[None, None, None]) -> None:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        await cancel_all(self._tasks)
 
     async def _watch(self) -> None:
         while not self._member.is_stopped:

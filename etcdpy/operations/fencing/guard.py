@@ -19,6 +19,7 @@ lazy from pathlib import Path
 from etcdpy.api.callbacks import result_of
 from etcdpy.foundation.metrics import labels
 from etcdpy.foundation.paths import is_present
+from etcdpy.net.tasks import cancel_all
 from etcdpy.operations.fencing import codec, files, rule
 from etcdpy.operations.fencing.contacts import Contact, Contacts
 from etcdpy.operations.fencing.first_start import TIMEOUT_S, check_premise, exchange
@@ -113,10 +114,7 @@ class Guard:
 
     async def stop(self) -> None:
         """Cancel all requests. Call this after the member has stopped."""
-        tasks = [*self._tasks, *self._asking.values()]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all([*self._tasks, *self._asking.values()])
 
     def families(self) -> Iterator[Family]:
         """Yield the metrics."""

@@ -14,6 +14,7 @@ from urllib.parse import quote
 from etcdpy.api.peer.calls import try_urls
 from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.net.name_lookups import find_addresses
+from etcdpy.net.tasks import cancel_all
 from etcdpy.operations.join.addresses import is_elsewhere, means_own_machine
 from etcdpy.operations.join.cluster_api import (
     ClusterApi,
@@ -168,9 +169,7 @@ class Survey:
             ]
             return listings, answers
         finally:
-            for task in lists.values():
-                task.cancel()
-            await asyncio.gather(*lists.values(), return_exceptions=True)
+            await cancel_all(lists.values())
 
     async def _find_remote_url(self, voters: Iterable[MemberRecord]) -> str:
         """If this member advertises a local peer URL, return the peer URL of a voter on another machine."""
