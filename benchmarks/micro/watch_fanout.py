@@ -93,7 +93,8 @@ def live(watchers: int, revisions: int, place: Callable[[int], tuple[bytes, byte
     batches = [store.put(b"/service/00500/config") for _ in range(revisions)]
     begin = time.perf_counter()
     for events in batches:
-        hub.publish(events[0].mod_revision, events)
+        hub.collect(events[0].mod_revision, events)
+        hub.drain()
         for sink in sinks[:: max(1, watchers // 10)]:
             sink.frames.clear()
     spent = time.perf_counter() - begin

@@ -66,11 +66,10 @@ def set_aside(config: Config, log: Logger, cluster_id: int) -> None:
 
 def finish_interrupted(config: Config) -> None:
     """Finish a `set_aside` during which the member was killed. Raises DataDirectoryError and OSError."""
-    where = layout(config)
-    mark = files.read_set_aside(where)
+    mark = files.read_set_aside(layout(config))
     if mark.cluster_id:
         try:
-            with locked_exchange(where, timeout_s=0) as exchange:
+            with locked_exchange(layout(config), timeout_s=0) as exchange:
                 exchange.finish_own(mark.kept_name, _COMMAND)
         except CommandError as error:
             raise DataDirectoryError(str(error)) from error

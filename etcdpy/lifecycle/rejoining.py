@@ -37,6 +37,7 @@ lazy from etcdpy.server.runtime import Runtime
 CHECK_INTERVAL_S: Final = 0.5
 # The pause after an obstacle to following, which is logged each time.
 RETRY_S: Final = 5.0
+_INSTALLED_AT: Final = Path(__file__).stat().st_mtime_ns
 
 
 class Rejoining:
@@ -111,10 +112,10 @@ class Rejoining:
         if not self._is_enabled:
             # `etcdpyctl switchover` recognizes this text, and then removes the member for good.
             return "it does not run as a program with --learner-serves-clients and --join"
-        # A start imports more modules, which would now be those of another release.
-        if _installation() != _STARTED_INSTALLATION:
-            return "its program files have been replaced since its start; restart it"
         try:
+            # A start imports more modules, which would now be those of another release.
+            if Path(__file__).stat().st_mtime_ns != _INSTALLED_AT:
+                return "its program files have been replaced since its start; restart it"
             preparation.check_settings(self._config, self._root_password)
             judge_start(self._config, has_data=False, has_password=bool(self._root_password))
             return await find_obstacle(self._member, cluster_id, self._root_password)
@@ -177,14 +178,3 @@ class Rejoining:
                 with suppress(OSError):  # the next check tries again
                     old_data.unmark_leaving(self._member)
                     self._is_leaving = False
-
-
-def _installation() -> tuple[int, int] | None:
-    """Return a value that changes when the package is installed again or removed."""
-    with suppress(OSError):
-        status = Path(__file__).stat()
-        return status.st_ino, status.st_mtime_ns
-    return None
-
-
-_STARTED_INSTALLATION: Final = _installation()

@@ -15,7 +15,7 @@ from etcdpy.foundation.memory import memory_bytes
 from etcdpy.foundation.systems.sockets import detach, serve_tls
 from etcdpy.net.name_lookups import find_addresses, find_names
 from etcdpy.net.revoked_connections import close_revoked
-from etcdpy.net.tasks import cancel_all
+from etcdpy.net.tasks import Tasks, cancel_all
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.contexts import Connection, ReloadingContext, remote_address
 from etcdpy.net.tls.host_names import is_host_name
@@ -96,7 +96,7 @@ class PeerTls:
         self._config = config
         self._log = log
         self._resolver = resolver or Resolver()
-        self._handshakes: set[asyncio.Task[None]] = set()
+        self._handshakes = Tasks()
         try:
             incoming, outgoing = peer_setups(config)
             self.server_context = ReloadingContext(incoming, _PeerObserver(log, REJECTED))
@@ -121,9 +121,8 @@ class PeerTls:
         running_max = max(memory_bytes() // 8 // HANDSHAKE_BYTES, HANDSHAKES_MIN)
 
         def take(accepted: Any, address: str) -> None:
-            task = asyncio.create_task(self._handshake(factory, accepted, address, timeout_s))
-            self._handshakes.add(task)
-            task.add_done_callback(self._handshakes.discard)
+            handshake = self._handshake(factory, accepted, address, timeout_s)
+            task = self._handshakes.start(asyncio.get_running_loop(), handshake)
             running[task] = None
             task.add_done_callback(lambda ended: running.pop(ended, None))
             if len(running) > running_max:

@@ -21,9 +21,8 @@ async def find_obstacle(member: Member, cluster_id: int, root_password: str) -> 
         listings = [listing for listing in listed if listing.member_id != member.member_id]
         # Like a change of members, this call needs the role root.
         await api.client_for(cluster_id, listings).user_list()
-        space = await api.read_space(
-            one for one in listings if one.view and one.view.cluster_id == cluster_id
-        )
+        members = [listing for listing in listings if listing.view and listing.view.cluster_id == cluster_id]
+        space = await api.read_space(members)
     except EtcdError as error:
         if is_denial(error):
             return describe_denial(error)

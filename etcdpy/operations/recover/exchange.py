@@ -218,8 +218,8 @@ class Exchange:
 
     def finish_own(self, kept_name: str, command: str) -> None:
         """Finish the interrupted exchange of this command, and leave that of any other."""
-        path = next(filter(is_present, (self._keeping, self._placing)), None)
-        if path is None or _read_journal(path).command == command:
+        journals = map(_read_journal, filter(is_present, (self._keeping, self._placing)))
+        if all(journal.command == command for journal in journals):
             self.finish_interrupted()
             self.clean()
             self._remove_empty(kept_name)

@@ -351,7 +351,8 @@ class FakeMember:
 
     def publish(self, events: list[Event]) -> None:
         if events:
-            self.state.hub.publish(self.state.store.revision, events)
+            self.state.hub.collect(self.state.store.revision, events)
+            self.state.hub.drain()
 
     def write(self, key: bytes, value: bytes = b"") -> None:
         """Put a key as if another client had done it."""

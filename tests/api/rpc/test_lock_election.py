@@ -368,6 +368,7 @@ async def test_waiters_that_wake_together_continue_in_steps() -> None:
     txn = member.state.store.begin()
     txn.delete_range(b"l/", b"l0")
     events = txn.end()
-    member.state.hub.publish(member.state.store.revision, events)
+    member.state.hub.collect(member.state.store.revision, events)
+    member.state.hub.drain()
     assert member.work.kinds[0].backlog() == 19
     await wait_until(lambda: all(call.closed for call in calls))

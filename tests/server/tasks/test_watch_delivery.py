@@ -270,7 +270,8 @@ def test_range_watches_that_resume_one_by_one_share_passes(bench, history):
 
 def write_history(bench, rows):
     for _ in range(rows // 50):
-        bench.hub.publish(bench.store.revision + 1, bench.store.write(*((b"%d" % n, b"") for n in range(50))))
+        bench.hub.collect(bench.store.revision + 1, bench.store.write(*((b"%d" % n, b"") for n in range(50))))
+        bench.hub.drain()
     bench.put(b"a")
 
 

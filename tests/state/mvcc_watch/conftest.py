@@ -165,7 +165,8 @@ def sink_type() -> type[RecordingSink]:
 
 def put(store, hub, *keys, value=b"v"):
     events = store.write(*((key, value) for key in keys))
-    hub.publish(store.revision, events)
+    hub.collect(store.revision, events)
+    hub.drain()
     return events
 
 

@@ -31,7 +31,8 @@ def test_a_replay_does_not_starve_a_live_watcher(store, sink_type, capacity, str
     run_until_refused(hub)
     for event_count in range(1, 4):
         events = store.write((b"live", b"value"))
-        hub.publish(store.revision, events)
+        hub.collect(store.revision, events)
+        hub.drain()
         for _ in range(2):
             for sink in sinks:
                 sink.capacity = capacity

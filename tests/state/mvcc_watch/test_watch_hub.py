@@ -30,7 +30,8 @@ def put(store: Any, hub: WatchHub) -> Write:
     def write(*keys: bytes) -> None:
         changes = [(key[1:], None) if key[:1] == b"-" else (key, b"value") for key in keys]
         events = store.write(*changes)
-        hub.publish(store.revision, events)
+        hub.collect(store.revision, events)
+        hub.drain()
 
     return write
 
@@ -371,7 +372,8 @@ def test_missed_revisions_are_read_from_a_restored_store(
         received.write((b"a", b"v"))
     hub.restore(received)
     hub.catch_up()
-    hub.publish(6, received.write((b"a", b"v")))
+    hub.collect(6, received.write((b"a", b"v")))
+    hub.drain()
     assert sink.keys(1) == [(revision, [b"a"]) for revision in (3, 4, 5, 6)]
     assert sink.keys(2) == [(revision, [b"a"]) for revision in (4, 5, 6)]
     assert sink.keys(3) == [(6, [b"a"])]
@@ -380,7 +382,7 @@ def test_missed_revisions_are_read_from_a_restored_store(
 def test_a_revision_cannot_be_published_twice(store: Any, hub: WatchHub, put: Write) -> None:
     put(b"a")
     with pytest.raises(AssertionError, match="revision 2 published after 2"):
-        hub.publish(2, [])
+        hub.collect(2, [])
 
 
 def test_callback_for_the_first_unsynced_watcher(hub: WatchHub, put: Write, sink: Any) -> None:

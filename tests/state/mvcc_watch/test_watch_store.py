@@ -40,7 +40,8 @@ def write(store: Store, hub: WatchHub, puts: dict[bytes, bytes], deletes: list[t
         txn.put(key, value)
     events = txn.end()
     if events:
-        hub.publish(store.revision, events)
+        hub.collect(store.revision, events)
+        hub.drain()
 
 
 def received(sink: Any, watch_id: int) -> list[Event]:

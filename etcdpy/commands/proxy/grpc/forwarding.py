@@ -30,6 +30,7 @@ from etcdpy.commands.proxy.grpc.read_sizes import (
     should_measure,
 )
 from etcdpy.commands.proxy.grpc.renewals import Renewals
+from etcdpy.net.tasks import Tasks
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.request_checks import is_txn_read_only
 lazy from etcdpy.commands.proxy.grpc.namespace import Namespace
@@ -52,7 +53,7 @@ class Forwarding:
         self._namespace = namespace
         self._is_ordered = is_ordered
         self._sizes = ReadSizes()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         self.cache = ReadCache(self._loop.time)
 
     def methods(self) -> Iterator[Method]:
@@ -84,9 +85,7 @@ class Forwarding:
         def cancel() -> None:
             task.cancel()
 
-        task = self._loop.create_task(run())
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        task = self._tasks.start(self._loop, run())
         if on_end is not None:
             task.add_done_callback(lambda _: on_end())
         call.on_cancel = cancel

@@ -200,11 +200,6 @@ class WatchHub:
 
     # New events.
 
-    def publish(self, revision: int, events: Sequence[Event]) -> None:
-        """Deliver the events of one revision immediately."""
-        self.collect(revision, events)
-        self.drain()
-
     def drain(self) -> None:
         """Deliver all collected events, however many steps that takes."""
         self.outbox.queue_paused()
