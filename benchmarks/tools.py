@@ -53,6 +53,8 @@ class Load:
     client_cpu_s: float
     server_cpu_start_s: float
     """The value of `servers_cpu_seconds` before the first call, if the servers' process IDs were given."""
+    main_cpu_start_s: float
+    """The same for `main_thread_seconds`."""
 
 
 def build_loadgen() -> Path:
@@ -97,6 +99,7 @@ def try_loadgen(endpoint: str, operation: str, **settings: float | str) -> Load:
         result["failed"],
         result["client_cpu_s"],
         result["server_cpu_start_s"],
+        result["main_cpu_start_s"],
     )
 
 
@@ -173,6 +176,11 @@ def _read_kernel_workers() -> list[int]:
 def cpu_seconds(pid: int) -> float:
     """Return the user and system time that all threads of a process have used, without its kernel workers."""
     return time.clock_gettime(~pid << 3 | 2)  # the clock that `clock_getcpuclockid` returns on Linux
+
+
+def main_thread_seconds(pids: Iterable[int]) -> float:
+    """Return the user and system time that the main threads of processes have used."""
+    return sum(int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) for pid in pids) / 1e9
 
 
 def written_bytes(pid: int) -> int:

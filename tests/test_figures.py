@@ -18,6 +18,7 @@ PUT, GET = cases.PUT_100.name, cases.GET_100.name
 def samples(case, role, rate, cpu_us, p99_by_load):
     """Return what one round records for one server. The reference's highest rate is taken as 1,000."""
     common = {"setup": "one", "case": case, "role": role, "server": role, "rate": rate, "cpu_us": cpu_us}
+    common["main_us"] = 0.8 * cpu_us
     loads = {HIGHEST: 100} | p99_by_load
     return [common | {"load": load, "offered": 1000 * load, "p99_ms": p99} for load, p99 in loads.items()]
 
@@ -54,10 +55,10 @@ def test_tables_have_medians_and_what_follows_from_them(result):
     sections = page.sections(result)
     assert sections["rates"].splitlines()[2:] == [
         "| **one member** |",
-        f"| {PUT} | 1,000 | 3,300 | 3.30 (3.00-150.00) | 120.0 | 30.0 | 4.0 | 2.2 |",
-        f"| {GET} | 1,000 | 1,650 | 1.65 (1.50-75.00) | 60.0 | 40.0 | 1.0 | 2.0 |",
+        f"| {PUT} | 1,000 | 3,300 | 3.30 (3.00-150.00) | 120.0 | 30.0 | 5.0 | 4.0 | 2.2 |",
+        f"| {GET} | 1,000 | 1,650 | 1.65 (1.50-75.00) | 60.0 | 40.0 | 1.9 | 1.0 | 2.0 |",
     ]
-    assert "| one member | 2.8 | 1.5 | 4.0 |" in sections["cores"]
+    assert "| one member | 3.4 | 1.9 | 5.0 |" in sections["cores"]
     assert sections["load"].splitlines()[2:] == [
         f"| {GET}: etcd | 1.0 | 50.0 |  |",
         f"| {GET}: etcdpy | 2.0 | 3.0 | 900.0 |",

@@ -3,18 +3,20 @@
 A complete run saves benchmarks/results/figures.json after each round, and writes the page at its end. A run
 of other servers, fewer cases, or fewer or shorter rounds only prints its tables. Use an idle machine.
 
-Each round starts and fills new servers for each setup: one, kubernetes, one-tls, three and three-tls. Each
-case runs on them in turn, and the next round begins with the other server. A complete run takes 36 minutes.
+Each round starts and fills new servers for each setup: one, gateway, many, kubernetes, one-tls, three and
+three-tls. Each case runs on them in turn, and the next round begins with the other server. A complete run
+takes about an hour.
 
     /s       Each caller sends its next request when it has a response. Watch cases count events.
     ratio    etcdpy's rate divided by etcd's: the median round, then the lowest and the highest. The
              machine's speed varies, so both rates are those of the median round.
     CPU us   The CPU time of all members per request, until they are idle after the last one.
+    cores    etcd's CPU time divided by that of etcdpy's main thread, which limits a member on a large
+             machine. etcd needs this many cores to match it.
     p99      Requests start on a fixed schedule, at half of etcd's rate, and their latency counts from the
              scheduled start. Go's timers add up to 1 ms. With fewer than 100 requests, it is the longest.
     load     The p99 at rising rates, until a server answers less than nine tenths of the offered rate.
              Beyond its highest rate, the latency depends on the length of the run.
-    cores    etcd's CPU time per request divided by etcdpy's.
 
 CPU times and latencies are medians of the rounds. A failed run is left out, and makes the exit code 1.
 """

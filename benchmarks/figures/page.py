@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 PAGE_SECTIONS = ("run", "rates")
 TITLES = {
     "one": "one member",
+    "gateway": "one member, through the JSON gateway",
+    "many": "one member, with 100,000 keys in the range",
     "kubernetes": "one member with 5,000 pods",
     "one-tls": "one member with TLS",
     "three": "three members",
@@ -66,10 +68,11 @@ def _run(result: dict[str, Any]) -> str:
 def _cores(result: dict[str, Any], comparisons: list[Comparison]) -> str:
     groups: dict[str, list[float]] = {}
     for one in comparisons:
-        groups.setdefault(TITLES[one.setup], []).append(one.cores)
+        if one.cores:
+            groups.setdefault(TITLES[one.setup], []).append(one.cores)
     theirs, ours = (result["names"][role] for role in ROLES)
     return _table(
-        (f"cores of {theirs} for one core of {ours}", "median case", "lowest", "highest"),
+        (f"cores of {theirs} to match {ours}", "median case", "lowest", "highest"),
         [(name, *(f"{of(cores):.1f}" for of in (median, min, max))) for name, cores in groups.items()],
     )
 
@@ -87,11 +90,12 @@ def _rates(result: dict[str, Any], comparisons: list[Comparison]) -> str:
                 *(f"{case.rates[role]:,.0f}" for role in ROLES),
                 f"{case.ratio:.2f} ({min(case.ratios):.2f}-{max(case.ratios):.2f})",
                 *(f"{case.highest(role).cpu_us:,.1f}" for role in ROLES),
+                f"{case.cores:.1f}" if case.cores else "",
                 *(f"{case.p99_at_half(role):,.1f}" for role in ROLES),
             )
             for case in cases
         ]
-    return _table(("case", *both("/s"), "ratio", *both("CPU us"), *both("p99 ms")), rows)
+    return _table(("case", *both("/s"), "ratio", *both("CPU us"), "cores", *both("p99 ms")), rows)
 
 
 def _swept(comparisons: list[Comparison]) -> list[Comparison]:

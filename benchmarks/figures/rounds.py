@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.cluster import SecureCluster, process_ids, tls_variants
-from benchmarks.tools import cpu_seconds, servers_cpu_seconds
+from benchmarks.tools import cpu_seconds, main_thread_seconds, servers_cpu_seconds
 from etcdpy.testing.cluster import MemberFailed
 from tests.support.quorum import MixedCluster
 
@@ -102,6 +102,7 @@ class Round:
             return 0
         # What a server does after its last response, such as a flush, belongs to these calls.
         server_cpu = _wait_until_idle(servers) - done.server_cpu_start_s
+        main_cpu = main_thread_seconds(servers) - done.main_cpu_start_s
         self.samples.append(
             {
                 "setup": target.setup.name,
@@ -112,6 +113,7 @@ class Round:
                 "offered": round(offered, 1),
                 "rate": round(done.rate, 1),
                 "cpu_us": round(server_cpu / done.operations * 1e6, 2),
+                "main_us": round(main_cpu / done.operations * 1e6, 2),
                 "client_cpu_us": round(done.client_cpu_s / done.operations * 1e6, 2),
                 "p99_ms": done.p99_ms,
             }

@@ -27,6 +27,8 @@ class Setup:
 
 SETUPS = (
     Setup("one", 1, cases.fill_keys_and_list, cases.ONE_MEMBER, swept=(cases.PUT_100, cases.GET_100)),
+    Setup("gateway", 1, cases.fill_keys_and_list, cases.GATEWAY),
+    Setup("many", 1, cases.fill_many_keys, cases.MANY),
     Setup("kubernetes", 1, kubernetes.fill, kubernetes.CASES),
     Setup("one-tls", 1, cases.fill_keys_and_list, cases.ONE_MEMBER_WITH_TLS, has_tls=True),
     Setup("three", MEMBERS, cases.fill_keys, cases.THREE_MEMBERS),

@@ -20,6 +20,7 @@ class Medians:
     offered: float
     rate: float
     cpu_us: float
+    main_us: float
     p99_ms: float
 
 
@@ -56,9 +57,10 @@ class Comparison:
         return sorted((one.offered, one.p99_ms) for one in points)
 
     @property
-    def cores(self) -> float:
-        """The cores that the reference needs for the calls that the candidate answers with one."""
-        return self.highest(REFERENCE).cpu_us / self.highest(CANDIDATE).cpu_us
+    def cores(self) -> float | None:
+        """The cores that the reference needs to match the candidate's main thread, if that was measured."""
+        main_us = self.highest(CANDIDATE).main_us
+        return self.highest(REFERENCE).cpu_us / main_us if main_us else None
 
 
 def compare(result: dict[str, Any]) -> list[Comparison]:
@@ -108,6 +110,6 @@ def _best(one: Medians, other: Medians) -> Medians:
 
 def _medians(samples: list[dict[str, Any]]) -> Medians:
     def of(name: str) -> float:
-        return float(median(sample[name] for sample in samples))
+        return float(median(sample.get(name, 0) for sample in samples))
 
-    return Medians(of("offered"), of("rate"), of("cpu_us"), of("p99_ms"))
+    return Medians(of("offered"), of("rate"), of("cpu_us"), of("main_us"), of("p99_ms"))

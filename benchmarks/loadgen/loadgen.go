@@ -31,7 +31,11 @@ const (
 	fanoutTimeout = 180 * time.Second
 	leaseSeconds  = 3600
 	leaseCount    = 100
+	pageKeys      = 100
 )
+
+// epoch is the origin of the times in the values of a fan-out. Watchers in other processes read them too.
+var epoch = time.Unix(0, 0)
 
 type settings struct {
 	endpoint      string
@@ -82,6 +86,7 @@ type outcome struct {
 	Max       float64        `json:"max_ms"`
 	ClientCPU float64        `json:"client_cpu_s"`       // from the first call to the last response
 	ServerCPU float64        `json:"server_cpu_start_s"` // what the servers had used before the first call
+	MainCPU   float64        `json:"main_cpu_start_s"`   // like ServerCPU, for their main threads
 	Replay    *replayOutcome `json:"replay,omitempty"`
 
 	ServerUsed float64 `json:"server_cpu_s,omitempty"` // for -op watch-resume
@@ -97,13 +102,13 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, noise, get, sget, txn, list, relist, keepalive, fill, mixed, watch, watch-grid or watch-resume; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user, standby, sessions or probe-watches; for changes of accounts: hold-watches or probe-reads")
+	flag.StringVar(&s.operation, "op", "put", "put, noise, get, sget, txn, gets, list, relist, relist-keys, past-page, keepalive, fill, mixed, watch, watch-grid or watch-resume; in JSON: gateway- and get, put, txn, list, relist, keepalive or watch; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user, standby, sessions or probe-watches; for changes of accounts: hold-watches or probe-reads")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
 	flag.IntVar(&s.keys, "keys", 10000, "number of different keys")
 	flag.IntVar(&s.namespaces, "namespaces", 0, "number of namespaces, among which the keys are divided; 0: keys have none")
-	flag.IntVar(&s.past, "past", 0, "for stream and pages: list the objects as they were so many revisions ago")
+	flag.IntVar(&s.past, "past", 0, "for stream, pages, past-page and gets: read the objects as they were so many revisions ago")
 	flag.IntVar(&s.valueBytes, "value", 256, "bytes of a value")
 	flag.IntVar(&s.watchers, "watchers", 100, "watchers, for -op watch; for watch-grid: of each connection")
 	flag.StringVar(&s.writes, "writes", "rare", "for -op watch-grid, with commas: rare, quiet, consecutive, burst (-callers puts at once), random (at -rate) or full (-count puts)")
@@ -119,7 +124,7 @@ func main() {
 	flag.StringVar(&s.servers, "servers", "", "process IDs of the servers, with commas, whose processor time is read before the first call")
 	flag.StringVar(&s.workers, "workers", "", "like -servers, for kernel workers, which may have ended")
 	flag.StringVar(&s.samples, "samples", "", "file for one line per call: scheduled start (ns since 1970) and latency (ns)")
-	flag.IntVar(&s.batch, "batch", 128, "for -op batch: puts in each Txn")
+	flag.IntVar(&s.batch, "batch", 128, "for -op batch and gets: operations in each Txn")
 	flag.Int64Var(&s.lease, "lease", 0, "for -op batch: lease of the keys")
 	flag.Int64Var(&s.ttl, "ttl", leaseSeconds, "for -op grant and standby: seconds to live of a lease")
 	flag.StringVar(&s.probes, "probes", "read", "for -op standby, at each of several endpoints: livez, read, get, list, put, hasty_put, grant, ttl or renew, with commas")
@@ -148,6 +153,8 @@ func main() {
 		return
 	case "watch":
 		result = fanOut(s, connectNow(s))
+	case "gateway-watch":
+		result = gatewayFanOut(s, connectNow(s))
 	case "watch-grid":
 		result = watchGrid(s)
 	case "watch-resume":
@@ -177,16 +184,22 @@ func main() {
 	}
 }
 
-func connect(s settings) []*clientv3.Client {
-	var secure *tls.Config
-	if strings.HasPrefix(s.endpoint, "https://") {
-		secure = &tls.Config{InsecureSkipVerify: true}
-		if s.cert != "" {
-			pair, err := tls.LoadX509KeyPair(s.cert, s.certKey)
-			stopOn(err)
-			secure.Certificates = []tls.Certificate{pair}
-		}
+// tlsConfig returns nil for an endpoint without TLS.
+func (s settings) tlsConfig() *tls.Config {
+	if !strings.HasPrefix(s.endpoint, "https://") {
+		return nil
 	}
+	secure := &tls.Config{InsecureSkipVerify: true}
+	if s.cert != "" {
+		pair, err := tls.LoadX509KeyPair(s.cert, s.certKey)
+		stopOn(err)
+		secure.Certificates = []tls.Certificate{pair}
+	}
+	return secure
+}
+
+func connect(s settings) []*clientv3.Client {
+	secure := s.tlsConfig()
 	name, password, _ := strings.Cut(s.user, ":")
 	clients := make([]*clientv3.Client, s.connections)
 	for i := range clients {
@@ -226,7 +239,7 @@ func connectNow(s settings) []*clientv3.Client {
 
 // measure adds processor times to the outcome of a run.
 func measure(s settings, run func() outcome) outcome {
-	servers := serverSeconds(s)
+	servers, mainThreads := serverSeconds(s), mainThreadSeconds(s)
 	workers := map[int]float64{}
 	for _, pid := range processIDs(s.workers) {
 		var used unix.Timespec
@@ -237,13 +250,25 @@ func measure(s settings, run func() outcome) outcome {
 	before := clockSeconds(unix.CLOCK_PROCESS_CPUTIME_ID)
 	result := run()
 	result.ClientCPU, result.ServerCPU = clockSeconds(unix.CLOCK_PROCESS_CPUTIME_ID)-before, servers
-	result.WorkerCPU = workers
+	result.MainCPU, result.WorkerCPU = mainThreads, workers
 	return result
 }
 
 func serverSeconds(s settings) (seconds float64) {
 	for _, pid := range processIDs(s.servers) {
 		seconds += clockSeconds(processClock(pid))
+	}
+	return seconds
+}
+
+// mainThreadSeconds reads /proc, because a process may not read the clock of another's thread.
+func mainThreadSeconds(s settings) (seconds float64) {
+	for _, pid := range processIDs(s.servers) {
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/schedstat", pid))
+		stopOn(err)
+		used, err := strconv.ParseInt(strings.Fields(string(text))[0], 10, 64)
+		stopOn(err)
+		seconds += time.Duration(used).Seconds()
 	}
 	return seconds
 }
@@ -311,6 +336,9 @@ func prepare(s settings, first *clientv3.Client) operation {
 	if flood := floodOperation(s); flood != nil {
 		return flood
 	}
+	if inJSON := gatewayOperation(s, first); inJSON != nil {
+		return inJSON
+	}
 	value := strings.Repeat("v", s.valueBytes)
 	drawn := s.randomKey()
 	switch s.operation {
@@ -350,6 +378,24 @@ func prepare(s settings, first *clientv3.Client) operation {
 			_, err := c.Txn(ctx).If(present).Then(clientv3.OpPut(k, value)).Else(clientv3.OpGet(k)).Commit()
 			return err
 		}
+	case "gets":
+		past := clientv3.WithRev(pastRevision(s, first))
+		return func(ctx context.Context, c *clientv3.Client, n int) error {
+			gets := make([]clientv3.Op, s.batch)
+			for i := range gets {
+				gets[i] = clientv3.OpGet(drawn(n*s.batch+i), past)
+			}
+			return errorOf(c.Txn(ctx).Then(gets...).Commit())
+		}
+	case "past-page":
+		past := clientv3.WithRev(pastRevision(s, first))
+		return func(ctx context.Context, c *clientv3.Client, n int) error {
+			answer, err := c.Get(ctx, s.prefix, clientv3.WithPrefix(), past, clientv3.WithLimit(pageKeys))
+			if err == nil && answer.Count != int64(s.keys) {
+				return fmt.Errorf("counted %d keys instead of %d", answer.Count, s.keys)
+			}
+			return err
+		}
 	case "list":
 		return func(ctx context.Context, c *clientv3.Client, n int) error {
 			answer, err := c.Get(ctx, s.prefix, clientv3.WithPrefix())
@@ -358,27 +404,36 @@ func prepare(s settings, first *clientv3.Client) operation {
 			}
 			return err
 		}
-	case "relist":
+	case "relist", "relist-keys":
+		options := []clientv3.OpOption{clientv3.WithPrefix()}
+		if s.operation == "relist-keys" {
+			options = append(options, clientv3.WithKeysOnly())
+		}
 		return func(ctx context.Context, c *clientv3.Client, n int) error {
 			if _, err := c.Put(ctx, drawn(n), value); err != nil {
 				return err
 			}
-			_, err := c.Get(ctx, s.prefix, clientv3.WithPrefix())
+			_, err := c.Get(ctx, s.prefix, options...)
 			return err
 		}
 	case "keepalive":
-		leases := make([]clientv3.LeaseID, leaseCount)
-		for i := range leases {
-			granted, err := first.Grant(context.Background(), leaseSeconds)
-			stopOn(err)
-			leases[i] = granted.ID
-		}
+		leases := grantLeases(first)
 		return func(ctx context.Context, c *clientv3.Client, n int) error {
 			_, err := c.KeepAliveOnce(ctx, leases[n%len(leases)])
 			return err
 		}
 	}
 	return kubernetesOperation(s, first)
+}
+
+func grantLeases(client *clientv3.Client) []clientv3.LeaseID {
+	leases := make([]clientv3.LeaseID, leaseCount)
+	for i := range leases {
+		granted, err := client.Grant(context.Background(), leaseSeconds)
+		stopOn(err)
+		leases[i] = granted.ID
+	}
+	return leases
 }
 
 // sample is one call: its scheduled start in ns since 1970, and its latency from then in ns.
@@ -442,7 +497,6 @@ func fanOut(s settings, clients []*clientv3.Client) outcome {
 	}
 	latencies := make([][]time.Duration, s.watchers)
 	var created, finished sync.WaitGroup
-	began := time.Unix(0, 0) // watchers in other processes read the times too
 	for i := 0; i < s.watchers; i++ {
 		created.Add(1)
 		finished.Add(1)
@@ -454,7 +508,7 @@ func fanOut(s settings, clients []*clientv3.Client) outcome {
 					created.Done()
 				}
 				stopOn(response.Err())
-				now := time.Since(began)
+				now := time.Since(epoch)
 				for _, event := range response.Events {
 					sent := time.Duration(binary.BigEndian.Uint64(event.Kv.Value))
 					latencies[i] = append(latencies[i], now-sent)
@@ -466,10 +520,15 @@ func fanOut(s settings, clients []*clientv3.Client) outcome {
 		}(i, events)
 	}
 	created.Wait()
+	return measureFanOut(ctx, s, clients, &finished, latencies)
+}
+
+// measureFanOut makes the puts, and waits until the watchers have filled in their latencies.
+func measureFanOut(ctx context.Context, s settings, clients []*clientv3.Client, finished *sync.WaitGroup, latencies [][]time.Duration) outcome {
 	var took time.Duration
 	used := measure(s, func() outcome {
 		start := time.Now()
-		putAll(ctx, s, clients, began)
+		putAll(ctx, s, clients, epoch)
 		finished.Wait()
 		took = time.Since(start)
 		return outcome{}
@@ -481,7 +540,7 @@ func fanOut(s settings, clients []*clientv3.Client) outcome {
 	}
 	result := summarize(latencies, took)
 	result.Calls, result.ClientCPU, result.ServerCPU = s.count, used.ClientCPU, used.ServerCPU
-	result.WorkerCPU = used.WorkerCPU
+	result.MainCPU, result.WorkerCPU = used.MainCPU, used.WorkerCPU
 	return result
 }
 

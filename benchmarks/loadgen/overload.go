@@ -4,11 +4,8 @@ package main
 
 import (
 	"context"
-	"encoding/base64"
 	"fmt"
-	"io"
 	"math"
-	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -50,32 +47,12 @@ func floodOperation(s settings) operation {
 			}
 			return awaitEvents(stream, s.keys)
 		}
-	case "gateway-list":
-		return gatewayList(s)
 	}
 	return nil
 }
 
 func prefixRange(prefix string) *pb.RangeRequest {
 	return &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix))}
-}
-
-func gatewayList(s settings) operation {
-	keys, encode := prefixRange(s.prefix), base64.StdEncoding.EncodeToString
-	body := fmt.Sprintf(`{"key":%q,"range_end":%q}`, encode(keys.Key), encode(keys.RangeEnd))
-	direct := &http.Client{Transport: &http.Transport{}, Timeout: fanoutTimeout}
-	return func(context.Context, *clientv3.Client, int) error {
-		response, err := direct.Post("http://"+s.endpoint+"/v3/kv/range", "application/json", strings.NewReader(body))
-		if err != nil {
-			return err
-		}
-		defer response.Body.Close()
-		size, err := io.Copy(io.Discard, response.Body)
-		if err == nil && size < int64(s.keys*s.valueBytes) {
-			return fmt.Errorf("%s with %d bytes", response.Status, size)
-		}
-		return err
-	}
 }
 
 // openWatch returns a stream with one watch on a prefix, after its creation.
