@@ -106,8 +106,8 @@ class WebSocket:
                     return None
                 await self._send_control(Ping())
 
-    async def send(self, *parts: str) -> None:
-        """Send the parts as one text message, then wait until the write buffer has drained.
+    async def send(self, *parts: bytes) -> None:
+        """Send parts of UTF-8 as one text message, then wait until the write buffer has drained.
 
         Some clients, such as Vitastor's, take each frame for a whole message. So a message is one frame, as
         in etcd. `wsproto` would need all of it in one step, so the frame is written here, part by part.
@@ -115,14 +115,14 @@ class WebSocket:
         Raises:
             ConnectionError: the WebSocket is closed.
         """
-        size = sum(len(part) if part.isascii() else len(part.encode()) for part in parts)
+        size = sum(map(len, parts))
         async with self._writing:
             if self._protocol.state is not ConnectionState.OPEN:
                 raise ConnectionResetError("the WebSocket is closed")
-            self._request.write_raw(_text_header(size) + parts[0].encode())
+            self._request.write_raw(_text_header(size) + parts[0])
             for part in parts[1:]:
                 await asyncio.sleep(0)
-                self._request.write_raw(part.encode())
+                self._request.write_raw(part)
         await self._request.drain()
 
     async def _send_control(self, event: Ping | Pong | CloseConnection) -> None:

@@ -8,12 +8,21 @@ import pytest
 
 from etcdpy.api.rpc.grpc.call_metrics import CallCounts
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
-from etcdpy.api.rpc.http.gateway import HTTP_STATUS, VALUES_MAX, Gateway, metadata_of
+from etcdpy.api.rpc.http.gateway import (
+    HTTP_STATUS,
+    KEPT_LINES_MAX,
+    KEPT_MESSAGE_BYTES_MAX,
+    VALUES_MAX,
+    Gateway,
+    Route,
+    metadata_of,
+)
 from etcdpy.api.rpc.http.gateway_call import GatewayCall
 from etcdpy.api.rpc.http.gateway_routes import ROUTES
 from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.api.rpc.services.lease import QUEUED_RENEWALS_MAX
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.proto.rpc_pb2 import WatchRequest, WatchResponse
 from etcdpy.server.interfaces.errors import NotSupported
 from etcdpy.state.auth.errors import InvalidAuthToken
 from tests.api.rpc.fakes import FakeMember, FakeSnapshot
@@ -51,6 +60,21 @@ async def test_range_returns_what_was_put(tmp_path: Path) -> None:
                 "value": KEY,
             }
         peer.close()
+
+
+def test_watchers_share_a_few_short_lines() -> None:
+    method = make_router(port_member(), Health()).method("/etcdserverpb.Watch/Watch")  # type: ignore[arg-type]
+    route = Route(method, WatchRequest, WatchResponse)
+    messages = [
+        WatchResponse(watch_id=number + 1).SerializeToString() for number in range(KEPT_LINES_MAX + 1)
+    ]
+    first = route.line_of(messages[0])
+    assert route.line_of(messages[0]) is first
+    for number, message in enumerate(messages):
+        assert route.line_of(message) == b'{"result":{"watch_id":"%d"}}\n' % (number + 1)
+    assert route.line_of(messages[0]) is not first
+    long = WatchResponse(cancel_reason="x" * KEPT_MESSAGE_BYTES_MAX).SerializeToString()
+    assert route.line_of(long) is not route.line_of(long)
 
 
 @pytest.mark.patches

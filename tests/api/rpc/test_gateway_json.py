@@ -1,11 +1,13 @@
 """The JSON mapping of the gateway: encoding, decoding, malformed input and streams of objects."""
 
 import json
+import random
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
 import pytest
 from google.protobuf import json_format
+from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -16,10 +18,12 @@ from etcdpy.api.rpc.http.gateway_json import (
     decode,
     encode,
     encode_in_steps,
+    to_json,
 )
 from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
+from tests.api.rpc.random_messages import MESSAGE_TYPES, random_message
 from tests.support.tiers import examples
 
 if TYPE_CHECKING:
@@ -38,6 +42,11 @@ def decode_error(text: str | bytes, message_type: Any = pb.RangeRequest) -> str:
     with pytest.raises(MalformedJson) as caught:
         decode_to(text, message_type)
     return str(caught.value)
+
+
+def library_json(message: Message) -> bytes:
+    fields = json_format.MessageToDict(message, preserving_proto_field_name=True)
+    return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
 
 
 def json_object(name: str, value: str) -> str:
@@ -84,13 +93,56 @@ def test_large_messages_are_encoded_in_steps() -> None:
     unusual = found.SerializeToString() + b"\x0a\x02\x08\x01\x18\x00"
     for kind, data in [*((type(one), one.SerializeToString()) for one in messages), (type(found), unusual)]:
         steps = list(encode_in_steps(kind, data, 0, len(data)))
-        assert "".join(steps) == encode(kind.FromString(data))
+        assert b"".join(steps) == library_json(kind.FromString(data))
         assert max(map(len, steps)) < 4 * STEP_BYTES
         assert len(steps) > len(data) // STEP_BYTES
 
 
+def test_each_message_type_has_the_json_of_protobufs_library() -> None:
+    chance = random.Random(1)
+    for kind in 5 * MESSAGE_TYPES:
+        message = random_message(kind, chance)
+        text = to_json(kind, message.SerializeToString())
+        assert text == library_json(message)
+        assert decode_to(text, kind) == message
+
+
+def test_unusual_and_malformed_encodings_are_read_as_protobuf_reads_them() -> None:
+    chance = random.Random(2)
+    for kind in 10 * MESSAGE_TYPES:
+        data = bytearray().join(
+            random_message(kind, chance).SerializeToString() for _ in chance.choice(("a", "ab"))
+        )
+        if data and chance.random() < 0.7:
+            place = chance.randrange(len(data))
+            data[place : place + chance.randrange(3)] = chance.choice(
+                (b"\0", b"\xff" * 9, chance.randbytes(1))
+            )
+        try:
+            expected = library_json(kind.FromString(bytes(data)))
+        except DecodeError:
+            with pytest.raises(DecodeError):
+                to_json(kind, bytes(data))
+        else:
+            assert to_json(kind, bytes(data)) == expected
+
+
+def test_negative_length_is_no_endless_loop() -> None:
+    with pytest.raises(DecodeError):
+        to_json(pb.LeaseTimeToLiveResponse, b"\x2a\xf5" + 8 * b"\xff" + b"\x01")
+
+
+@pytest.mark.patches
+def test_steps_of_any_size_give_the_same_json(monkeypatch: pytest.MonkeyPatch) -> None:
+    chance = random.Random(3)
+    for kind in 3 * MESSAGE_TYPES:
+        monkeypatch.setattr("etcdpy.api.rpc.http.gateway_json.STEP_BYTES", chance.randrange(40))
+        data = random_message(kind, chance).SerializeToString()
+        assert b"".join(encode_in_steps(kind, data, 0, len(data))) == to_json(kind, data)
+
+
 def test_fields_are_declared_in_the_order_of_their_numbers() -> None:
-    """`encode` uses the order of declaration, other implementations that of the numbers."""
+    """etcd uses the order of declaration, and `encode` that of the numbers."""
     for module in (rpc_pb2, lock_pb2, election_pb2):
         for message in module.DESCRIPTOR.message_types_by_name.values():
             numbers = [field.number for field in message.fields]
@@ -128,7 +180,17 @@ def test_integers_are_accepted_in_any_notation(text: str) -> None:
             "[7]",
             '"NaN"',
         ),
-        *("9" * 5000, '"-9223372036854775809"', '"Infinity"', '"0x7"', '"7_0"', '"\u0667"', '"+7"', '"1."'),
+        *(
+            "1e" + "9" * 30,
+            "9" * 5000,
+            '"-9223372036854775809"',
+            '"Infinity"',
+            '"0x7"',
+            '"7_0"',
+            '"\u0667"',
+            '"+7"',
+            '"1."',
+        ),
     ],
 )
 def test_invalid_int64_is_rejected(text: str) -> None:

@@ -30,9 +30,9 @@ pytestmark = pytest.mark.land
 # The packages that etcdpy depends on, by their import names, and those that every member loads.
 DEPENDENCIES = {
     *("bcrypt", "cryptography", "dns", "google", "google_crc32c", "grpc", "httptools", "jwt", "lmdb"),
-    *("aiohappyeyeballs", "mypy_extensions", "sortedcontainers", "uvloop", "wsproto", "yaml"),
+    *("aiohappyeyeballs", "librt", "mypy_extensions", "sortedcontainers", "uvloop", "wsproto", "yaml"),
 }
-NEEDED = {"google", "google_crc32c", "httptools", "lmdb", "mypy_extensions", "uvloop"}
+NEEDED = {"google", "google_crc32c", "httptools", "librt", "lmdb", "mypy_extensions", "uvloop"}
 # Modules of the standard library that take long to import.
 SLOW = {"email", "gzip", "http.client", "http.server", "multiprocessing", "sqlite3", "unittest", "xml"}
 IMPORTED = re.compile(r"^import time:.*\| +(\S+)$", re.MULTILINE)

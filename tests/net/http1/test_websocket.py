@@ -22,7 +22,7 @@ async def echo(request):
     socket = WebSocket(request, 100, ping_seconds=0.001, close_seconds=1)
     assert socket.accept(())
     async for message in socket.messages():
-        await socket.send(message.decode())
+        await socket.send(message)
 
 
 @on_both_loops
@@ -42,8 +42,8 @@ async def test_client_that_answers_no_ping_stays_connected():
 )
 @on_both_loops
 async def test_message_in_parts_is_one_frame_that_no_pong_interrupts(size, header):
-    parts = ["ü", *["x"] * 100, "y" * (size - 102)]
-    frame = bytes.fromhex(header) + "".join(parts).encode()
+    parts = ["ü".encode(), *[b"x"] * 100, b"y" * (size - 102)]
+    frame = bytes.fromhex(header) + b"".join(parts)
 
     async def handler(request):
         socket = WebSocket(request, 100, ping_seconds=60, close_seconds=1)

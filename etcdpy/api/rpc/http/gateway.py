@@ -10,8 +10,7 @@ Unread responses count as `pending_bytes`, and backpressure applies as it does i
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
 from functools import partial
 from time import perf_counter
 from typing import Any
@@ -28,8 +27,8 @@ from etcdpy.api.rpc.http.gateway_json import (
     JsonSplitter,
     MalformedJson,
     decode,
-    encode,
     encode_in_steps,
+    to_json,
 )
 from etcdpy.api.rpc.http.gateway_range import RangeJson
 from etcdpy.api.rpc.http.gateway_routes import ROUTES
@@ -57,6 +56,9 @@ SLICE_BYTES = 256 * 1024
 # If a streamed response fails, we write an error text and abort the connection. The abort discards the write
 # buffer, which may still hold that text. So this many spaces follow the text, to push it out of the buffer.
 ERROR_PADDING_BYTES = 96 * 1024
+# Watchers of the same keys get the same messages. A route keeps this many short ones with their JSON.
+KEPT_LINES_MAX = 128
+KEPT_MESSAGE_BYTES_MAX = 4096
 
 HTTP_STATUS = {
     Code.OK: 200,
@@ -93,13 +95,25 @@ _HTTP_HEADERS = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True)
 class Route:
     """A gateway route: a gRPC method with its request and response types."""
 
-    method: Method
-    request_type: type[Message]
-    response_type: type[Message]
+    def __init__(self, method: Method, request_type: type[Message], response_type: type[Message]) -> None:
+        self.method = method
+        self.request_type = request_type
+        self.response_type = response_type
+        self._lines: dict[bytes, bytes] = {}
+
+    def line_of(self, message: bytes) -> bytes:
+        """Return the line for a message of a stream. The message must have at most `STEP_BYTES`."""
+        line = self._lines.get(message)
+        if line is None:
+            line = b'{"result":%b}\n' % to_json(self.response_type, message)
+            if len(message) <= KEPT_MESSAGE_BYTES_MAX:
+                if len(self._lines) >= KEPT_LINES_MAX:
+                    self._lines.clear()
+                self._lines[message] = line
+        return line
 
 
 class Gateway:
@@ -216,29 +230,30 @@ class Gateway:
             raise message_too_large(len(data), self._receive_bytes_max)
         return data
 
-    async def encode_response(self, route: Route, call: GatewayCall, message: bytes) -> list[str]:
+    async def encode_response(self, route: Route, call: GatewayCall, message: bytes) -> list[bytes]:
         """Convert a response from protobuf bytes to slices of JSON."""
         if len(message) <= STEP_BYTES:
-            return [encode(route.response_type.FromString(message))]
-        return [piece async for piece, _ in self._encode_in_turns(route, call, message)]
-
-    async def _encode_in_turns(
-        self, route: Route, call: GatewayCall, message: bytes
-    ) -> AsyncIterator[tuple[str, bool]]:
-        """Yield (JSON slice, is_last) pairs for a message, encoding one slice per scheduler step."""
+            return [to_json(route.response_type, message)]
         steps = encode_in_steps(route.response_type, message, 0, len(message))
+        pieces: list[bytes] = []
         is_last = False
         while not is_last:
-            encoded: asyncio.Future[tuple[str, bool]] = asyncio.get_running_loop().create_future()
-            step = partial(_encode_slice, steps, encoded)
-            call.client.add_step(self._router.work, step, len(message))
-            piece, is_last = await encoded
+            piece, is_last = await self._next_slice(call, steps, len(message))
             if piece:
-                yield piece, is_last
+                pieces.append(piece)
+        return pieces
 
-    def encode_error(self, status: RpcError) -> str:
+    def _next_slice(
+        self, call: GatewayCall, steps: Iterator[bytes], size: int
+    ) -> asyncio.Future[tuple[bytes, bool]]:
+        """Encode a slice of JSON, which may be empty, in a scheduler step. The result is (slice, is_last)."""
+        encoded: asyncio.Future[tuple[bytes, bool]] = asyncio.get_running_loop().create_future()
+        call.client.add_step(self._router.work, partial(_encode_slice, steps, encoded), size)
+        return encoded
+
+    def encode_error(self, status: RpcError) -> bytes:
         """Return an error as JSON."""
-        return _status_body(status).decode()
+        return _status_body(status)
 
     async def _respond_unary(self, request: Request, route: Route, call: GatewayCall) -> Response | None:
         while not call.closed and not call.is_converted:
@@ -251,13 +266,18 @@ class Gateway:
             return rpc_error_response(status)
         (message,) = call.take_messages()
         if len(message) <= STEP_BYTES:
-            return Response(200, encode(route.response_type.FromString(message)), JSON, _FROM_GRPC)
-        async for piece, is_last in self._encode_in_turns(route, call, message):
+            return Response(200, to_json(route.response_type, message), JSON, _FROM_GRPC)
+        steps = encode_in_steps(route.response_type, message, 0, len(message))
+        is_last = False
+        while not is_last:
+            piece, is_last = await self._next_slice(call, steps, len(message))
+            if not piece:
+                continue
             if not request.status:
                 if is_last:
                     return Response(200, piece, JSON, _FROM_GRPC)
                 await request.start_response({"Content-Type": JSON, **_FROM_GRPC})
-            await request.write(piece.encode())
+            await request.write(piece)
         return None
 
     async def _respond_stream(self, request: Request, route: Route, call: GatewayCall) -> Response | None:
@@ -297,18 +317,17 @@ class Gateway:
         """Write one JSON line per stream message, batching short lines into a single write."""
         lines: list[bytes] = []
         for message in messages:
+            if len(message) <= STEP_BYTES:
+                lines.append(route.line_of(message))
+                continue
             slices = await self.encode_response(route, call, message)
             if len(slices) == 1:
-                lines.append(f'{{"result":{slices[0]}}}\n'.encode())
+                lines.append(b'{"result":%b}\n' % slices[0])
                 continue
             if lines:
                 request.send(*lines)
                 lines = []
-            parts = [b'{"result":']
-            for piece in slices:
-                parts.append(piece.encode())
-                await asyncio.sleep(0)
-            await request.write_in_parts([*parts, b"}\n"])
+            await request.write_in_parts([b'{"result":', *slices, b"}\n"])
         if lines:
             await request.write(*lines)
 
@@ -361,11 +380,11 @@ async def _write_converted(request: Request, call: GatewayCall) -> None:
     raise ConnectionAbortedError(call.status.message)
 
 
-def _encode_slice(steps: Iterator[str], encoded: asyncio.Future[tuple[str, bool]]) -> None:
+def _encode_slice(steps: Iterator[bytes], encoded: asyncio.Future[tuple[bytes, bool]]) -> None:
     """Encode the next JSON slice and resolve `encoded` with (slice, is_last), unless it is cancelled."""
     if encoded.done():
         return
-    pieces: list[str] = []
+    pieces: list[bytes] = []
     size = 0
     until = perf_counter() + SLICE_S
     try:
@@ -373,9 +392,9 @@ def _encode_slice(steps: Iterator[str], encoded: asyncio.Future[tuple[str, bool]
             pieces.append(piece)
             size += len(piece)
             if size >= SLICE_BYTES or perf_counter() >= until:
-                encoded.set_result(("".join(pieces), False))
+                encoded.set_result((b"".join(pieces), False))
                 return
-        encoded.set_result(("".join(pieces), True))
+        encoded.set_result((b"".join(pieces), True))
     except Exception as error:  # noqa: BLE001  # raised in the task of the request
         encoded.set_exception(error)
 

@@ -2,11 +2,11 @@
 
 from typing import Final
 
-from etcdpy.api.rpc.http.gateway_json import encode
+from etcdpy.api.rpc.http.gateway_json import to_json
 from etcdpy.proto.rpc_pb2 import RangeResponse
 
 _KVS_TAG: Final = 0x12
-_KVS_START: Final = '"kvs":['
+_KVS_START: Final = b'"kvs":['
 
 
 class RangeJson:
@@ -21,16 +21,16 @@ class RangeJson:
 
     def convert(self, chunk: bytes) -> bytes:
         """Return the JSON fragment for the next protobuf chunk, which must not be empty."""
-        fields = encode(RangeResponse.FromString(chunk))[1:-1]
-        before = "," if self._has_started else "{"
+        fields = to_json(RangeResponse, chunk)[1:-1]
+        before = b"," if self._has_started else b"{"
         was_in_kvs = self._is_in_kvs
         self._is_in_kvs = chunk[0] == _KVS_TAG
         self._has_started = True
         if self._is_in_kvs:
             fields = fields[len(_KVS_START) if was_in_kvs else 0 : -1]
         elif was_in_kvs:
-            before = "],"
-        return (before + fields).encode()
+            before = b"],"
+        return before + fields
 
     def end(self) -> bytes:
         """Return the closing brackets of the JSON response."""

@@ -100,8 +100,8 @@ class WebSocketCall:
                 for message in messages:
                     slices = await self._gateway.encode_response(self._route, call, message)
                     if not is_unary:
-                        slices[0] = '{"result":' + slices[0]
-                        slices[-1] += "}"
+                        slices[0] = b'{"result":' + slices[0]
+                        slices[-1] += b"}"
                     await socket.send(*slices)
                     self._has_sent = True
                 if messages:
@@ -112,6 +112,6 @@ class WebSocketCall:
                     await call.wait_for_output()
             if call.status.code not in (Code.OK, Code.CANCELED):
                 text = self._gateway.encode_error(call.status)
-                await socket.send(f'{{"error":{text}}}' if self._has_sent else text)
+                await socket.send(b'{"error":%b}' % text if self._has_sent else text)
         except ConnectionError:
             call.cancel()  # the client has disconnected
