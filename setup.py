@@ -173,6 +173,7 @@ def compiled_modules() -> list[Extension]:
         group_name="etcdpy",
         target_dir=C_DIRECTORY,
     )
+    use_current_throw()
     flags = (
         "-w",  # looking for warnings takes a sixth of the time
         *supported("-ftrack-macro-expansion=0"),  # only warnings need it
@@ -183,6 +184,16 @@ def compiled_modules() -> list[Extension]:
     for loader in extensions[1:]:
         loader.extra_compile_args.append("-O0")  # it runs once
     return extensions
+
+
+def use_current_throw() -> None:
+    """Make compiled coroutines pass an exception on as one argument.
+
+    mypyc passes three, which Python has deprecated. Each cancellation would warn, and would become an error
+    in a program that embeds a member and treats warnings as errors.
+    """
+    path = Path(C_DIRECTORY, "misc_ops.c")
+    path.write_text(path.read_text().replace("(_m, type, value, traceback, NULL)", "(_m, value, NULL)"))
 
 
 def find_modules(patterns: list[str]) -> set[str]:

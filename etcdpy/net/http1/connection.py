@@ -2,8 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable
-from typing import Final
-lazy import asyncio
+from typing import TYPE_CHECKING, Final
 
 from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpRequestParser
 
@@ -12,7 +11,11 @@ from etcdpy.net.http1.flow_control import FlowControl, WriteProgress
 from etcdpy.net.http1.http1_request import PHRASES, Http1Request
 from etcdpy.net.http1.messages import Body, BodyError, BodyTooSlow
 from etcdpy.net.http1.request_heads import BadHead, HeadRewriter, RequestHead, possible_end_of_chunks
-lazy from etcdpy.net.http1.server import HttpServer
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from etcdpy.net.http1.server import HttpServer
 
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 # Approximate memory of an idle connection with its transport, and of a running handler.
@@ -231,7 +234,7 @@ class ServerConnection(FlowControl):
         try:
             headers = self._head.headers(version)
         except BadHead as error:
-            self._reject(*error.args)
+            self._reject(error.args[0], error.args[1] if len(error.args) > 1 else "")
             return
         method = parser.get_method().decode()
         target = self._head.target.decode("latin-1")
@@ -292,14 +295,14 @@ class ServerConnection(FlowControl):
             self.current = request
             self._queued_head_bytes -= request.head_bytes
             self._head_since = None
-            self._task = self._server.start(request)
-            self._task.add_done_callback(self._on_handler_done)
+            self._task = self._server.start(request, self._on_handler_done)
         elif self._error_response:
             self.write(self._error_response)
             self._close()
 
     def _on_handler_done(self, task: asyncio.Task[None]) -> None:
         """Continue with the next request, or close the connection."""
+        self._server.tasks.discard(task)
         request = self.current
         self.current = None
         self._task = None
@@ -351,7 +354,8 @@ class ServerConnection(FlowControl):
         Raises:
             ConnectionError: the client has disconnected. This stops handlers that write an endless response.
         """
-        await super().drain()
+        if self._drained is not None:
+            await FlowControl.drain(self)
         if self.transport.is_closing():
             raise ConnectionResetError("the client has disconnected")
 

@@ -2,7 +2,10 @@
 
 import asyncio
 
+from mypy_extensions import mypyc_attr
 
+
+@mypyc_attr(allow_interpreted_subclasses=True)
 class FlowControl(asyncio.Protocol):
     """A protocol base class that provides write backpressure through `drain`."""
 

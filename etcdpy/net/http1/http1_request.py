@@ -5,11 +5,13 @@ import time
 from collections.abc import Mapping
 from functools import lru_cache
 from http import HTTPStatus
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.net.hang_ups import has_given_up, reception, waited_s
 from etcdpy.net.http1.messages import Body, Request, head_bytes
-lazy from etcdpy.net.http1.connection import ServerConnection
+
+if TYPE_CHECKING:
+    from etcdpy.net.http1.connection import ServerConnection
 
 PHRASES: Final = {int(status): status.phrase for status in HTTPStatus}
 _REQUEST_BYTES: Final = 1024

@@ -5,37 +5,41 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from copy import copy
 from io import BytesIO
-from typing import Any, NoReturn
+from typing import Any, Final, NoReturn
 from urllib.parse import parse_qs, unquote
+
+from mypy_extensions import mypyc_attr
 
 from etcdpy.foundation.addresses import join_host_port
 from etcdpy.net.http1.limits import BODY_STEP_BYTES
 
 type Handler = Callable[[Request], Awaitable[Response | None]]
 
-TEXT = "text/plain; charset=utf-8"
+TEXT: Final = "text/plain; charset=utf-8"
 # Approximate memory of the objects of a header field.
-FIELD_BYTES = 192
+FIELD_BYTES: Final = 192
 # Body pieces are joined up to this size, because each object takes more memory than a few bytes.
-JOINED_BYTES_MAX = 1024
+JOINED_BYTES_MAX: Final = 1024
 
 
+@mypyc_attr(native_class=False)
 class BodyError(Exception):
     """The request body cannot be read. `status` is sent if the handler does not catch the error."""
 
     status = 400
 
 
+@mypyc_attr(native_class=False)
 class BodyTooLarge(BodyError):
-    """The body is larger than the handler accepts."""
+    """The body is larger than the handler accepts. The argument is its size."""
 
     status = 413
 
-    def __init__(self, size: int) -> None:
-        super().__init__("request body too large")
-        self.size = size
+    def __str__(self) -> str:
+        return "request body too large"
 
 
+@mypyc_attr(native_class=False)
 class BodyTooSlow(BodyError):
     """The body did not arrive in time."""
 
@@ -170,7 +174,7 @@ class Body:
                 self.read_since = asyncio.get_running_loop().time()
             size += len(data)
             self.kept_bytes = size
-            del data  # keep no copy while waiting for more
+            data = b""  # keep no copy while waiting for more
             if size > size_max:
                 self._fail_too_large(size)
         self.read_since = None
@@ -186,6 +190,7 @@ class Body:
         return self._error is not None
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class Request(ABC):
     """An HTTP request, with methods for sending its response. Each HTTP version has a subclass.
 
@@ -347,7 +352,10 @@ class Request(ABC):
 def head_bytes(target: str, fields: Iterable[tuple[str, str]]) -> int:
     """Return the approximate memory of a request's target and headers, with the copies that handlers make."""
     copies = 6 if "%" in target else 2  # a decoded character takes up to four bytes
-    return copies * len(target) + sum(2 * (len(name) + len(value)) + FIELD_BYTES for name, value in fields)
+    size = copies * len(target)
+    for name, value in fields:
+        size += 2 * (len(name) + len(value)) + FIELD_BYTES
+    return size
 
 
 async def run_handler(request: Request, handler: Handler, report: Callable[[Exception], None]) -> None:
@@ -365,8 +373,8 @@ async def run_handler(request: Request, handler: Handler, report: Callable[[Exce
         request.abort()  # the client has disconnected
     except BodyError as error:
         _fail(request, Response(error.status, f"{error}\n"))
-    except Exception as error:  # noqa: BLE001  # one request fails, the server goes on
-        report(error)
+    except Exception as fault:  # noqa: BLE001  # one request fails, the server goes on
+        report(fault)
         _fail(request, Response(500, "Internal Server Error\n"))
 
 

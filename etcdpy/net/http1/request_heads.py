@@ -9,6 +9,8 @@ import re
 from typing import Final
 from urllib.parse import quote_from_bytes
 
+from mypy_extensions import mypyc_attr
+
 from etcdpy.net.http1.messages import FIELD_BYTES
 
 _EMPTY_LINES: Final = re.compile(rb"[\r\n]*")
@@ -20,6 +22,7 @@ _ASCII: Final = bytes(range(0x80))
 _HOST: Final = re.compile(rb"[!$%&'()*+,\-.:;=\[\]_~0-9A-Za-z]*")
 
 
+@mypyc_attr(native_class=False)
 class BadHead(Exception):
     """A request head is invalid. The arguments are the HTTP status and, optionally, an explanation."""
 

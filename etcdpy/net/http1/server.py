@@ -49,11 +49,17 @@ class HttpServer:
         """Create the protocol object for a new connection. `on_closed` is called when it closes."""
         return ServerConnection(self, on_closed)
 
-    def start(self, request: Request) -> asyncio.Task[None]:
-        """Run the handler for a request in a new task. Also used for HTTP/2 requests."""
+    def start(
+        self, request: Request, on_done: Callable[[asyncio.Task[None]], None] | None = None
+    ) -> asyncio.Task[None]:
+        """Run the handler for a request in a new task. Also used for HTTP/2 requests.
+
+        Args:
+            on_done: must remove the task from `tasks`. A second callback would cost each request time.
+        """
         task = self.loop.create_task(run_handler(request, self.handler, self.report))
         self.tasks.add(task)
-        task.add_done_callback(self.tasks.discard)
+        task.add_done_callback(on_done or self.tasks.discard)
         return task
 
     def add(self, connection: ServerConnection) -> None:

@@ -1,13 +1,10 @@
 """Exposes the Usage service to the console. etcd's JSON gateway has no route for this service."""
 
-import asyncio
-
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.http.gateway_call import GatewayCall
 from etcdpy.api.rpc.http.gateway_json import MalformedJson, decode
 from etcdpy.api.rpc.services.usage import Usage
 from etcdpy.foundation.systems.shells import SHELL
-from etcdpy.net.hang_ups import HALF_CLOSED_S
 from etcdpy.proto.usage_pb2 import UsageReport, UsageRequest, UsageResponse
 from etcdpy.state.usage import DEPTH_DEFAULT, PREFIXES_DEFAULT
 from etcdpy.state.usage.advice import advise
@@ -51,8 +48,7 @@ async def scan_usage(
 async def _scan(
     member: MemberView, request: Request, call: GatewayCall, message: UsageRequest
 ) -> UsageReport:
-    loop = asyncio.get_running_loop()
-    request.on_half_close = lambda: loop.call_later(HALF_CLOSED_S, call.cancel)
+    request.on_half_close = call.cancel_soon
     try:
         Usage(member).scan(call, message.SerializeToString())
         return UsageResponse.FromString(await call.last_message()).report

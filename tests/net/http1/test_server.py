@@ -171,6 +171,7 @@ async def test_handler_exception_fails_only_its_request() -> None:
         assert len(server.errors) == 2
 
 
+@pytest.mark.filterwarnings("error::DeprecationWarning")  # see `use_current_throw` in setup.py
 @on_both_loops
 async def test_disconnect_cancels_the_request_without_an_error_report() -> None:
     ended: list[str] = []

@@ -262,6 +262,7 @@ async def status_of(given: Any, *flags: str) -> int:
     ("method", "path", "status"),
     [("GET", "/", 307), ("GET", "/console/", 200), ("POST", "/console/activity", 200)],
 )
+@pytest.mark.patches  # compiled code takes no stand-in for a request
 def test_other_machines_get_the_console_only_with_the_flag(method: str, path: str, status: int) -> None:
     given = partial(request, method=method, path=path, query_string="", headers={"accept": "text/html"})
     assert asyncio.run(status_of(given(remote="127.0.0.1"))) == status

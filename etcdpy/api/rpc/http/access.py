@@ -39,6 +39,7 @@ class HttpAccess:
     def __init__(self, config: Config, member: RoutedMember) -> None:
         self._member = member
         self._hosts = frozenset(config.host_whitelist)
+        self._checks_hosts = bool(self._hosts) and WILDCARD not in self._hosts
         self._pages = WebPages(config)
         self._shares_with_all = WILDCARD in config.cors
         self._checks_common_names = config.client_cert_auth and config.enable_grpc_gateway
@@ -46,8 +47,7 @@ class HttpAccess:
     def check(self, request: Request) -> Response | None:
         """Return the error response for a request that is not allowed, otherwise None."""
         if not request.is_secure:
-            host = host_name(request.host)
-            if self._hosts and WILDCARD not in self._hosts and host not in self._hosts:
+            if self._checks_hosts and (host := host_name(request.host)) not in self._hosts:
                 return error_response(421, _UNKNOWN_HOST.format(_quoted(host)))
         elif (
             self._checks_common_names

@@ -10,13 +10,10 @@ Unread responses count as `pending_bytes`, and backpressure applies as it does i
 
 import asyncio
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from functools import partial
 from time import perf_counter
-from typing import Any
-
-lazy from google.protobuf.descriptor import FileDescriptor
-lazy from google.protobuf.message import Message
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, message_too_large
 from etcdpy.api.rpc.grpc.request_headers import parse_timeout
@@ -32,35 +29,38 @@ from etcdpy.api.rpc.http.gateway_json import (
 )
 from etcdpy.api.rpc.http.gateway_range import RangeJson
 from etcdpy.api.rpc.http.gateway_routes import ROUTES
+from etcdpy.api.rpc.http.gateway_websocket import WebSocketCall, browser_token
 from etcdpy.api.rpc.http.multiplexed import client_of
-from etcdpy.net.hang_ups import HALF_CLOSED_S
 from etcdpy.net.http1.http1_request import Http1Request
 from etcdpy.net.http1.messages import BodyTooLarge, Request, Response
 from etcdpy.net.http1.responses import JSON
 from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
 from etcdpy.server.interfaces.scheduler import SLICE_S
-lazy from etcdpy.api.rpc.http.gateway_websocket import WebSocketCall, browser_token
 
-PREFIX = "/v3/"
+if TYPE_CHECKING:
+    from google.protobuf.descriptor import FileDescriptor
+    from google.protobuf.message import Message
+
+PREFIX: Final = "/v3/"
 # The path prefix that etcd used before 3.4. We still serve it.
-OLD_PREFIX = "/v3beta/"
+OLD_PREFIX: Final = "/v3beta/"
 # Allowed JSON bytes per protobuf byte. Base64 adds a third, and some clients add line breaks.
-JSON_PER_BYTE = 2
+JSON_PER_BYTE: Final = 2
 # Maximum number of JSON values per message, estimated by counting commas. Each value takes about a
 # microsecond to parse. A Txn within the usual limits contains fewer than a tenth as many values.
-VALUES_MAX = 100_000
+VALUES_MAX: Final = 100_000
 # A large `--max-txn-ops` raises that limit. A Txn has three lists, whose items have at most 16 fields each.
-VALUES_PER_TXN_OP = 3 * 16
+VALUES_PER_TXN_OP: Final = 3 * 16
 # Maximum bytes of JSON produced in one scheduler step.
-SLICE_BYTES = 256 * 1024
+SLICE_BYTES: Final = 256 * 1024
 # If a streamed response fails, we write an error text and abort the connection. The abort discards the write
 # buffer, which may still hold that text. So this many spaces follow the text, to push it out of the buffer.
-ERROR_PADDING_BYTES = 96 * 1024
+ERROR_PADDING_BYTES: Final = 96 * 1024
 # Watchers of the same keys get the same messages. A route keeps this many short ones with their JSON.
-KEPT_LINES_MAX = 128
-KEPT_MESSAGE_BYTES_MAX = 4096
+KEPT_LINES_MAX: Final = 128
+KEPT_MESSAGE_BYTES_MAX: Final = 4096
 
-HTTP_STATUS = {
+HTTP_STATUS: Final = {
     Code.OK: 200,
     Code.CANCELED: 499,
     Code.UNKNOWN: 500,
@@ -80,12 +80,12 @@ HTTP_STATUS = {
     Code.UNAUTHENTICATED: 401,
 }
 
-_FROM_GRPC = {"Grpc-Metadata-Content-Type": "application/grpc"}
+_FROM_GRPC: Final = {"Grpc-Metadata-Content-Type": "application/grpc"}
 # By default, nginx holds a response back until its buffer is full, so a watch would seem to hang.
-_STREAM_HEADERS = {"Content-Type": JSON, **_FROM_GRPC, "X-Accel-Buffering": "no"}
-_METADATA_PREFIX = "grpc-metadata-"
+_STREAM_HEADERS: Final = {"Content-Type": JSON, **_FROM_GRPC, "X-Accel-Buffering": "no"}
+_METADATA_PREFIX: Final = "grpc-metadata-"
 # Standard HTTP headers are passed on with a prefix, so that they are not mistaken for gRPC metadata.
-_HTTP_HEADERS = frozenset(
+_HTTP_HEADERS: Final = frozenset(
     (
         *("accept", "accept-charset", "accept-language", "accept-ranges", "authorization", "cache-control"),
         *("content-type", "cookie", "date", "expect", "from", "host", "if-match", "if-modified-since"),
@@ -150,7 +150,6 @@ class Gateway:
             timeout_s = _parse_timeout(request.headers)
         except RpcError as error:
             return rpc_error_response(error)
-        loop = asyncio.get_running_loop()
         call = self._new_call(request, route, metadata_of(request.headers))
         try:
             data = b""
@@ -160,10 +159,10 @@ class Gateway:
                 except RpcError as error:
                     return rpc_error_response(error)
             if timeout_s is not None:
-                call.deadline = loop.time() + timeout_s - request.waited_s
+                call.deadline = asyncio.get_running_loop().time() + timeout_s - request.waited_s
             call.start_deadline()
             # A half-close may be a disconnect, so a watch or a lock must not wait forever after it.
-            request.on_half_close = lambda: loop.call_later(HALF_CLOSED_S, call.cancel)
+            request.on_half_close = call.cancel_soon
             if route.response_type is rpc_pb2.RangeResponse:
                 call.range_json = RangeJson()
             if not call.closed:
@@ -179,7 +178,7 @@ class Gateway:
         """Create the `GatewayCall` for an HTTP request."""
         client = client_of(request, self._router.backpressure)
         call = GatewayCall(route.method.path, metadata, request.peer, None, client)
-        call.transport = request.transport
+        call.connection = request.transport
         call.http_request = request
         return call
 
@@ -192,7 +191,7 @@ class Gateway:
         try:
             data = self.decode_request(route, await body.read(size_max))
         except BodyTooLarge as error:
-            raise message_too_large(error.size, size_max) from None
+            raise message_too_large(error.args[0], size_max) from None
         call.received(len(data))
         return data
 
@@ -353,7 +352,7 @@ class Gateway:
                     has_received = True
                     call.receive(data)
                     await asyncio.sleep(0)  # one message per iteration of the event loop
-                del chunk  # keep no copy while waiting for more
+                chunk = b""  # keep no copy while waiting for more
                 request.body.kept_bytes = splitter.held_bytes
         except (MalformedJson, RpcError) as error:
             if not has_received:
@@ -399,7 +398,7 @@ def _encode_slice(steps: Iterator[bytes], encoded: asyncio.Future[tuple[bytes, b
         encoded.set_exception(error)
 
 
-def metadata_of(headers: Mapping[str, str]) -> dict[str, str]:
+def metadata_of(headers: dict[str, str]) -> dict[str, str]:
     """Convert HTTP headers, keyed by lower-case name, into gRPC metadata."""
     metadata: dict[str, str] = {}
     for name, value in headers.items():
@@ -412,7 +411,7 @@ def metadata_of(headers: Mapping[str, str]) -> dict[str, str]:
     return metadata
 
 
-def _parse_timeout(headers: Mapping[str, str]) -> float | None:
+def _parse_timeout(headers: dict[str, str]) -> float | None:
     text = headers.get("grpc-timeout")
     if text is None:
         return None

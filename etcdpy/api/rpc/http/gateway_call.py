@@ -4,19 +4,26 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from io import BytesIO
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Client, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
 from etcdpy.api.rpc.grpc.errors import CALLER_CANCELED, CALLER_DEADLINE, Code, RpcError
 from etcdpy.api.rpc.http.gateway_range import RangeJson
 from etcdpy.foundation.collector import drop_tracebacks
-lazy from etcdpy.net.http1.messages import Request
+from etcdpy.net.hang_ups import HALF_CLOSED_S
+from etcdpy.proto.wire.parts import total_size
+
+if TYPE_CHECKING:
+    from etcdpy.net.http1.messages import Request
 
 # Queued stream messages are batched into one write until they reach this size.
-WRITE_BYTES_MAX = 256 * 1024
+WRITE_BYTES_MAX: Final = 256 * 1024
 # Memory multiplier for stream and WebSocket messages: each is held as protobuf, as text and as encoded text.
-WHOLE_MESSAGE_COPIES = 4
+WHOLE_MESSAGE_COPIES: Final = 4
+_OK: Final = RpcError(Code.OK, "")
 
 
 class GatewayCall(Call):
@@ -31,21 +38,22 @@ class GatewayCall(Call):
     """
 
     __slots__ = (
-        "_changed",
+        "_has_output",
         "_has_request_ended",
         "_long_reply",
         "_outgoing",
         "_outgoing_bytes",
+        "_output_waiter",
         "_readable",
         "_request_bytes",
         "_reserved_bytes",
         "_status",
         "_timer",
         "clock",
+        "connection",
         "copies",
         "http_request",
         "range_json",
-        "transport",
     )
 
     def __init__(
@@ -64,15 +72,15 @@ class GatewayCall(Call):
         self._outgoing: deque[bytes] = deque()
         self._outgoing_bytes = 0
         self._long_reply: BytesIO | RangeJson | None = None  # buffers or converts a large response
-        self._changed = asyncio.Event()
-        self._readable = asyncio.Event()
-        self._readable.set()
+        self._has_output = False
+        self._output_waiter: asyncio.Future[None] | None = None
+        self._readable: asyncio.Event | None = None  # exists while reading is paused
         self._has_request_ended = False
         self._status: RpcError | None = None
         self._timer: asyncio.TimerHandle | None = None
         # The clock that `started_at` was read from.
         self.clock: Callable[[], float] = time.perf_counter
-        self.transport: asyncio.BaseTransport | None = None
+        self.connection: asyncio.BaseTransport | None = None
         self.http_request: Request | None = None
 
     # Methods called by the service.
@@ -97,7 +105,7 @@ class GatewayCall(Call):
         self._outgoing.append(message)
         self._outgoing_bytes += len(message)
         self._reserve(self.copies * self._outgoing_bytes)
-        self._changed.set()
+        self._announce_output()
 
     @property
     def supports_long_reply(self) -> bool:
@@ -149,15 +157,16 @@ class GatewayCall(Call):
             self.send(self._long_reply.getvalue())
         elif self._long_reply is not None and not self.closed:
             self._queue(self._long_reply.end())
-        self._end(RpcError(Code.OK, ""))
+        self._end(_OK)
 
     def fail(self, error: RpcError) -> None:
         """End the call with an error, after all queued messages."""
-        self._end(error)
+        if self._status is None:
+            drop_tracebacks(error)
+            self._end(error)
 
     def _end(self, status: RpcError) -> None:
         if self._status is None:
-            drop_tracebacks(status)
             self._status = status
             if not self.is_converted:
                 self._long_reply = None
@@ -174,8 +183,8 @@ class GatewayCall(Call):
             self._count(status.code)
             if self.observation is not None:
                 self.observation.ended(error)
-            self._readable.set()
-            self._changed.set()
+            self.resume_reading()
+            self._announce_output()
             if self._timer is not None:
                 self._timer.cancel()
 
@@ -189,11 +198,18 @@ class GatewayCall(Call):
 
     def pause_reading(self) -> None:
         """Stop reading messages from the client."""
-        self._readable.clear()
+        if self._readable is None:
+            self._readable = asyncio.Event()
 
     def resume_reading(self) -> None:
         """Resume reading messages from the client."""
-        self._readable.set()
+        if self._readable is not None:
+            self._readable.set()
+            self._readable = None
+
+    @property
+    def transport(self) -> asyncio.BaseTransport | None:
+        return self.connection
 
     @property
     def pending_bytes(self) -> int:
@@ -240,6 +256,10 @@ class GatewayCall(Call):
         """End the call because the client has disconnected. Ignored if it has ended already."""
         self.abort(CALLER_CANCELED)
 
+    def cancel_soon(self) -> None:
+        """End the call after the time for which a client is served once it has closed its side."""
+        asyncio.get_running_loop().call_later(HALF_CLOSED_S, self.cancel)
+
     def release(self) -> None:
         """End the call if it has not ended, and release its memory."""
         self.cancel()
@@ -258,17 +278,16 @@ class GatewayCall(Call):
         client = self.client
         if size <= SMALL_BYTES:
             return
-
-        def start() -> None:
-            client.shared.start_receiving(self, size)
-            self._readable.set()
-
         if client.admits(Need.REQUEST, size):
-            start()
+            self._start_receiving(size)
         else:
-            self._readable.clear()
-            client.wait(self, Need.REQUEST, size, start)
-            await self._readable.wait()
+            self.pause_reading()
+            client.wait(self, Need.REQUEST, size, partial(self._start_receiving, size))
+            await self.wait_readable()
+
+    def _start_receiving(self, size: int) -> None:
+        self.client.shared.start_receiving(self, size)
+        self.resume_reading()
 
     def received(self, size: int) -> None:
         """Replace the memory reserved for the request with its actual size, now that it has arrived."""
@@ -304,8 +323,16 @@ class GatewayCall(Call):
 
     async def wait_for_output(self) -> None:
         """Wait until a message is queued or the call has ended."""
-        await self._changed.wait()
-        self._changed.clear()
+        if not self._has_output:
+            self._output_waiter = asyncio.get_running_loop().create_future()
+            await self._output_waiter
+        self._has_output = False
+
+    def _announce_output(self) -> None:
+        self._has_output = True
+        waiter, self._output_waiter = self._output_waiter, None
+        if waiter is not None and not waiter.done():
+            waiter.set_result(None)
 
     async def last_message(self) -> bytes:
         """Wait until the call has ended, and return its last message. Raises RpcError."""
@@ -317,7 +344,8 @@ class GatewayCall(Call):
 
     async def wait_readable(self) -> None:
         """Wait while reading is paused."""
-        await self._readable.wait()
+        if self._readable is not None:
+            await self._readable.wait()
 
     def take_messages(self) -> list[bytes]:
         """Dequeue messages for one write. They count as pending until `mark_written` is called."""
@@ -331,7 +359,7 @@ class GatewayCall(Call):
     def mark_written(self, messages: list[bytes]) -> None:
         """Subtract written messages from the pending bytes, and notify the service if it may send again."""
         bytes_before = self._outgoing_bytes
-        self._outgoing_bytes -= sum(map(len, messages))
+        self._outgoing_bytes -= total_size(messages)
         self._reserve(self.copies * self._outgoing_bytes)
         is_drained = self._outgoing_bytes <= WRITABLE_BYTES < bytes_before
         if is_drained and self.on_writable is not None and not self.closed:

@@ -2,14 +2,16 @@
 
 import re
 from collections.abc import Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.http.browser_repeats import BrowserRepeats
 from etcdpy.api.rpc.http.gateway import PREFIX, Gateway
 from etcdpy.net.http1.messages import Handler, Request, Response
 from etcdpy.net.http1.responses import clean_path, not_found, redirect
-lazy from etcdpy.api.rpc.http.access import HttpAccess
-lazy from etcdpy.api.rpc.http.web_pages import WebPages
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.http.access import HttpAccess
+    from etcdpy.api.rpc.http.web_pages import WebPages
 
 _BROKEN_ESCAPE: Final = re.compile("%(?![0-9A-Fa-f]{2})")
 

@@ -2,10 +2,13 @@
 
 from abc import abstractmethod
 
+from mypy_extensions import mypyc_attr
+
 from etcdpy.api.rpc.grpc.backpressure import Backpressure, Client
 from etcdpy.net.http1.messages import Request
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class MultiplexedRequest(Request):
     """A request on an HTTP/2 connection."""
 

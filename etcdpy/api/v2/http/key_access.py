@@ -72,7 +72,7 @@ class KeyAccess:
     async def _check_password(self, request: Request, given: AuthenticateRequest) -> Login:
         """Log in as a v3 client does, so that both share the threads and the log of failed logins."""
         call = GatewayCall(request.path, {}, request.peer, None)
-        call.transport = request.transport
+        call.connection = request.transport
 
         def start(done: Callable[[tuple[Login, Exception | None]], None]) -> None:
             self._member.authenticate(given, partial(finish, done), call)
