@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.proto.wire.protobuf import decode_varint, encode_varint, read_field
 
 if TYPE_CHECKING:
+    from librt.strings import BytesWriter
     from mypy_extensions import i64
 
 _KEY_TAG: Final = 0x0A
@@ -17,6 +18,9 @@ _MOD_REVISION_TAG: Final = 0x18
 _VERSION_TAG: Final = 0x20
 _VALUE_TAG: Final = 0x2A
 _LEASE_TAG: Final = 0x30
+_KVS_TAG: Final = 0x12  # of a RangeResponse
+# With a key of this length and three numbers of nine bytes, a KeyValue still has a length of one byte.
+SHORT_KEY_BYTES_MAX: Final = 95
 
 
 def encode_key_value(
@@ -30,12 +34,37 @@ def encode_key_value(
     if value and not lease:  # the usual case, which needs only one copy
         size = encode_varint(len(value))
         return b"\n%b%b\x10%b\x18%b\x20%b*%b%b" % (key_size, key, created, modified, counted, size, value)
-    if not lease:  # as for each key of a list without values
+    if not lease:  # as for a request without values
         return b"\n%b%b\x10%b\x18%b\x20%b" % (key_size, key, created, modified, counted)
     numbers = b"\x10%b\x18%b\x20%b" % (created, modified, counted)
     value_prefix = b"*" + encode_varint(len(value)) if value else b""
     lease_field = b"0" + encode_varint(lease)
     return b"\n%b%b%b%b%b%b" % (key_size, key, numbers, value_prefix, value, lease_field)
+
+
+def write_key_field(
+    out: BytesWriter, key: bytes, create_revision: i64, mod_revision: i64, version: i64
+) -> None:
+    """Write a KeyValue without value and lease as a field of a RangeResponse. The key must be short.
+
+    Unlike `encode_key_value`, this creates no objects when it is compiled.
+    """
+    start = len(out)
+    _write_number(out, _KVS_TAG, 0)
+    _write_number(out, _KEY_TAG, len(key))
+    out.write(key)
+    _write_number(out, _CREATE_REVISION_TAG, create_revision)
+    _write_number(out, _MOD_REVISION_TAG, mod_revision)
+    _write_number(out, _VERSION_TAG, version)
+    out[start + 1] = len(out) - start - 2
+
+
+def _write_number(out: BytesWriter, tag: i64, number: i64) -> None:
+    out.append(tag)
+    while number > 127:
+        out.append(number & 127 | 128)
+        number >>= 7
+    out.append(number)
 
 
 def encode_deleted(key: bytes, mod_revision: int = 0) -> bytes:

@@ -27,8 +27,19 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol
 
+from librt.strings import BytesWriter
+
 from etcdpy.proto.wire.integers import read_u32, read_u64
-from etcdpy.proto.wire.key_values import decode_numbers, encode_key_value, has_numbers, has_version, key_of
+from etcdpy.proto.wire.key_values import (
+    SHORT_KEY_BYTES_MAX,
+    decode_numbers,
+    encode_key_value,
+    has_numbers,
+    has_version,
+    key_of,
+    write_key_field,
+)
+from etcdpy.proto.wire.responses import kv_fields
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord, Reader
 
@@ -211,6 +222,28 @@ def encode_without_value(rows: Layers, key: bytes, entry: bytes, with_lease: boo
     """Check an entry, and encode it for a `keys_only` request. As in etcd 3.7, that omits the lease."""
     create_revision, version, lease, _ = checked_numbers(rows, key, sum_of_key(key), entry)
     return encode_key_value(key, create_revision, main_of(entry), version, b"", lease if with_lease else 0)
+
+
+def join_without_values(
+    rows: Layers, keys: list[bytes], entries: list[bytes], bytes_max: int
+) -> tuple[bytes, int]:
+    """Like `encode_without_value` for entries, until `bytes_max` is reached.
+
+    Return them as the joined fields of a RangeResponse, and their number.
+    """
+    out = BytesWriter()
+    count = 0
+    for entry in entries:
+        key = keys[count]
+        if len(key) <= SHORT_KEY_BYTES_MAX:
+            create_revision, version, _, _ = checked_numbers(rows, key, _crc(key, 0), entry)
+            write_key_field(out, key, create_revision, read_u64(entry, 0), version)
+        else:
+            out.write(b"".join(kv_fields([encode_without_value(rows, key, entry)])))
+        count += 1
+        if len(out) >= bytes_max:
+            break
+    return out.getvalue(), count
 
 
 def is_entry(entry: bytes) -> bool:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.key_values import key_of
+from etcdpy.proto.wire.responses import JOINED_BYTES_MAX, kv_fields
 from etcdpy.state.mvcc.errors import Compacted
 from etcdpy.state.mvcc.index_borders import check_entries
 from etcdpy.state.mvcc.index_scan import IndexScan, range_bound
@@ -24,6 +25,7 @@ from etcdpy.state.mvcc.key_index import (
     checked_meta,
     decode_meta,
     encode_without_value,
+    join_without_values,
 )
 from etcdpy.state.mvcc.past_entries import live_entry_before
 from etcdpy.state.mvcc.range_count import RangeCount
@@ -211,12 +213,33 @@ class RangeReader:
             if self._ranking is None:
                 check_ascending(kvs, self._lowest, self._end)
                 self._lowest = key_of(kvs[-1]) + AFTER
-        self._drop(len(kvs))
-        if self._is_page and self.has_more and not self._entries:
-            self._store.page_counts.remember(
-                key_of(kvs[-1]), self._end, self._before, self.count - self._limit
-            )
+        self._end_chunk(len(kvs))
         return kvs
+
+    def read_fields(self, bytes_max: int) -> tuple[list[bytes], int]:
+        """Like `read`, but return `kv_fields` of the chunk, and its number of keys.
+
+        Without values, an object for each key would take a third of the time. So they are one pair of parts.
+        """
+        if not self._keys_only or self._ranking is not None or self._request.sort_target == _VALUE:
+            kvs = self.read(0, bytes_max)
+            return kv_fields(kvs), len(kvs)
+        entries = self._select(self.rows_max)
+        if not entries:
+            return [], 0
+        self._check_entries(entries)
+        joined, count = join_without_values(
+            self._store.backend, self._keys, entries, min(bytes_max, JOINED_BYTES_MAX)
+        )
+        self._check_order(count)
+        self._end_chunk(count)
+        return [b"", joined], count
+
+    def _end_chunk(self, count: int) -> None:
+        self._drop(count)
+        if self._is_page and self.has_more and not self._entries:
+            last = self._lowest[: -len(AFTER)]
+            self._store.page_counts.remember(last, self._end, self._before, self.count - self._limit)
 
     def fetch(self, done: Callable[[], None]) -> bool:
         """Start loading what `read` has put off, if anything. Return whether `done` will follow."""

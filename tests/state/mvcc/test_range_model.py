@@ -10,6 +10,7 @@ import pytest
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.key_values import key_of
+from etcdpy.proto.wire.responses import kv_fields
 from etcdpy.state.mvcc import Store
 from tests.support.model import StoreModel
 from tests.support.tiers import sized
@@ -124,4 +125,16 @@ def read(
                     assert len(chunk) == (keys_max or store.rows_max)
             assert (kvs, reader.count, reader.has_more) == expected, request
             reader.rewind(keeps_order=rng.random() < 0.5)
+        yield from read_fields(reader, bytes_max, kvs)
     return kvs
+
+
+def read_fields(reader, bytes_max, expected):
+    """Read again, in the form that a large response uses."""
+    parts, count = [], 0
+    while not reader.at_end:
+        yield
+        fields, keys = reader.read_fields(bytes_max)
+        parts += fields
+        count += keys
+    assert (b"".join(parts), count) == (b"".join(kv_fields(expected)), len(expected))

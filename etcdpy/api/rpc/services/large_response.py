@@ -142,7 +142,7 @@ class LargeResponse:
             self._client.reserve(READ_BYTES)
         self.measured = [MeasuredRange(open_range.reader) for open_range in ranges]
         for measured, open_range in zip(self.measured, ranges, strict=True):
-            self._add(measured, open_range.kvs)
+            self._add(measured, kv_fields(open_range.kvs), len(open_range.kvs))
             open_range.kvs.clear()
         unmeasured = deque(self.measured)
         while unmeasured:
@@ -156,7 +156,8 @@ class LargeResponse:
             measured = unmeasured[0]
             reader = measured.reader
             size_before = measured.size
-            self._add(measured, reader.read(0, budget.bytes_left))
+            fields, keys = reader.read_fields(budget.bytes_left)
+            self._add(measured, fields, keys)
             if not reader.at_end:
                 return
             # Keep the sorted results only if this is the only range and it will not wait for memory. A Txn
@@ -243,17 +244,16 @@ class LargeResponse:
         for measured in self.measured:
             measured.fields = []
 
-    def _add(self, measured: MeasuredRange, kvs: list[bytes]) -> None:
-        fields = kv_fields(kvs)
+    def _add(self, measured: MeasuredRange, fields: list[bytes], keys: int) -> None:
         size = total_size(fields)
         measured.size += size
-        measured.keys += len(kvs)
+        measured.keys += keys
         self._read.count_work(size, measured.reader.rows)
         if not self.is_collecting:
             measured.extend_buffer(fields)
             return
         measured.fields += fields
-        self._collected_keys += len(kvs)
+        self._collected_keys += keys
         self._collected_bytes += size
         self._client.reserve(size)
         if self._call.supports_long_reply and (

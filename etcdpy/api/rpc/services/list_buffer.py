@@ -62,7 +62,7 @@ class ListBuffer:
 
 
 def _take_chunk(fields: list[bytes]) -> bytes:
-    """Remove the first key-values, each of which has two parts, and return them joined."""
+    """Remove the first pairs of parts, and return them joined. A pair has one or more whole key-values."""
     end = 0
     size = 0
     while end < min(len(fields), 2 * CHUNK_KEYS_MAX) and size < CHUNK_BYTES:
