@@ -7,7 +7,8 @@ write. The fast path covers:
 - a Put with a key, a value and optionally a lease,
 - a DeleteRange of one key that does not request the previous value,
 - a Txn with up to `COMPARES_MAX` single-key compares, and at most one such write or single-key read per
-  branch.
+  branch,
+- a Txn with up to `FLAT_OPERATIONS_MAX` such compares, and as many such puts and reads per branch.
 
 The decoders return None for all other requests, including malformed ones. Protobuf decodes those, and
 `kv_requests` converts them to the same types. `tests/server/apply/test_fast_requests.py` compares both paths.
@@ -30,12 +31,15 @@ from etcdpy.proto.wire.kv_requests import (
     DecodedDelete,
     DecodedPut,
     DecodedRange,
+    FlatTxn,
     Operation,
     ShortTxn,
 )
 from etcdpy.proto.wire.protobuf import decode_minimal, decode_varint
 
 COMPARES_MAX: Final = 8
+# The fast path decodes a Txn at once, whereas the general path can do so in steps.
+FLAT_OPERATIONS_MAX: Final = 1024
 
 _RESULT_MAX: Final[int] = Compare.NOT_EQUAL
 
@@ -146,6 +150,40 @@ def fast_decode_txn(data: bytes) -> ShortTxn | None:
     if isinstance(success, (DecodedPut, DecodedDelete)) or isinstance(failure, (DecodedPut, DecodedDelete)):
         return ShortTxn(compares, success, failure)
     return None  # A read-only Txn is not written to the log.
+
+
+def fast_decode_flat_txn(data: bytes, operations_max: int = FLAT_OPERATIONS_MAX) -> FlatTxn | None:
+    """Decode a TxnRequest of puts and gets. Return None if it needs the general path, which also rejects."""
+    txn = FlatTxn()
+    operations_max = min(operations_max, FLAT_OPERATIONS_MAX)
+    written: set[bytes] = set()
+    last_tag = _BYTES_1
+    count = 0
+    position = 0
+    try:
+        while position < len(data):
+            tag = data[position]
+            if tag > last_tag and tag in (_BYTES_2, _BYTES_3):
+                last_tag = tag
+                count = 0
+                written.clear()
+            count += 1
+            if tag != last_tag or count > operations_max:
+                return None
+            start, position = _shortest_bounds(data, position + 1, len(data))
+            if tag == _BYTES_1:
+                txn.compared.append(_decode_compare(data, start, position))
+                continue
+            operation = _decode_operation(data, start, position)
+            if isinstance(operation, DecodedPut) and operation.key not in written:
+                written.add(operation.key)
+                txn.writes = True
+            elif not isinstance(operation, DecodedRange):
+                return None
+            txn.branch(tag == _BYTES_2).append(operation)
+    except ValueError, IndexError:
+        return None
+    return txn if txn.success or txn.failure else None
 
 
 def _decode_operation(data: bytes, start: int, end: int) -> Operation:

@@ -86,7 +86,7 @@ class DecodedCompare:
 
 
 class DecodedTxn:
-    """A TxnRequest. The two subclasses differ only in how they store it."""
+    """A TxnRequest. The subclasses differ only in how they store it."""
 
     __slots__ = ()
 
@@ -128,6 +128,24 @@ class ShortTxn(DecodedTxn):
     def branch(self, succeeded: bool) -> list[Operation]:
         operation = self.success if succeeded else self.failure
         return [] if operation is None else [operation]
+
+
+class FlatTxn(DecodedTxn):
+    """A Txn from the fast decoder with any number of puts and gets. It is valid, and `writes` if it puts."""
+
+    __slots__ = ("compared", "failure", "success", "writes")
+
+    def __init__(self) -> None:
+        self.compared: list[DecodedCompare] = []
+        self.success: list[Operation] = []
+        self.failure: list[Operation] = []
+        self.writes = False
+
+    def compares(self) -> list[DecodedCompare]:
+        return self.compared
+
+    def branch(self, succeeded: bool) -> list[Operation]:
+        return self.success if succeeded else self.failure
 
 
 class MessageTxn(DecodedTxn):

@@ -16,7 +16,12 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.proto.names import decode_name, encode_name
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
-from etcdpy.proto.wire.fast_requests import fast_decode_delete, fast_decode_put, fast_decode_txn
+from etcdpy.proto.wire.fast_requests import (
+    fast_decode_delete,
+    fast_decode_flat_txn,
+    fast_decode_put,
+    fast_decode_txn,
+)
 from etcdpy.proto.wire.kv_requests import MessageTxn, convert_delete, convert_put
 from etcdpy.proto.wire.lenient_decoder import decode_lenient
 from etcdpy.proto.wire.protobuf import LENGTH_DELIMITED, decode_varint, encode_varint, field_bounds
@@ -103,7 +108,7 @@ def decode_body(kind: str, data: bytes) -> Any:
     if kind == "put":
         request = fast_decode_put(data)
     elif kind == "txn":
-        request = fast_decode_txn(data)
+        request = fast_decode_txn(data) or fast_decode_flat_txn(data)
     elif kind == "delete_range":
         request = fast_decode_delete(data)
     return convert_request(kind, REQUEST_TYPES[kind].FromString(data)) if request is None else request

@@ -20,11 +20,18 @@ recursive, because Go members may accept Txns that are nested thousands of level
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.proto.rpc_pb2 import TxnResponse
+from etcdpy.proto.rpc_pb2 import RangeRequest, TxnResponse
 from etcdpy.proto.wire.fast_requests import single_key
 from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedRange, DecodedTxn, nested_txns
-from etcdpy.proto.wire.protobuf import encode_varint
-from etcdpy.proto.wire.responses import PART_BYTES_MIN, encode_operation_header, encode_single
+from etcdpy.proto.wire.protobuf import encode_field, encode_varint
+from etcdpy.proto.wire.responses import (
+    PART_BYTES_MIN,
+    RESPONSE_PUT,
+    RESPONSE_RANGE,
+    RESPONSES,
+    encode_operation_header,
+    encode_single,
+)
 from etcdpy.server.apply.compares import RangeCompares, key_compare_holds
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse, OpenRange
 from etcdpy.server.apply.steps import Steps, run_to_end
@@ -36,7 +43,7 @@ from etcdpy.storage.backend import READ_ERRORS
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from etcdpy.proto.rpc_pb2 import DeleteRangeResponse, PutResponse, RangeRequest, ResponseOp
+    from etcdpy.proto.rpc_pb2 import DeleteRangeResponse, ResponseOp
     from etcdpy.proto.wire.kv_requests import Operation
     from etcdpy.server.apply.compares import TxnReader
     from etcdpy.state.lease import Lessor
@@ -46,6 +53,7 @@ if TYPE_CHECKING:
 # Maximum total bytes that a Txn's ranges may read while the Txn is being applied.
 RESPONSE_BYTES_MAX: Final = 1 << 20
 _PREV_KVS: Final = b"\x1a"  # DeleteRangeResponse.prev_kvs = 3
+_PREV_KV: Final = b"\x12"  # PutResponse.prev_kv = 2
 _JOINED_FIELDS_MAX: Final = 256
 
 
@@ -234,7 +242,7 @@ class _Validation:
         if isinstance(operation, DecodedPut):
             self._check_put(operation)
         elif isinstance(operation, DecodedRange):
-            if operation.message.revision:
+            if operation.message is not None and operation.message.revision:
                 self._check_revision(operation.message.revision)
         elif isinstance(operation, DecodedDelete):
             self._plan.deletes.append(operation)
@@ -286,6 +294,8 @@ class _Execution:
         self._range_rows = 0
         self._bytes_left = RESPONSE_BYTES_MAX
         self._open_ranges: list[OpenRange] = []
+        # The encoded responses of the last puts and gets. Adding each to the message would take longer.
+        self._encoded: list[bytes] = []
 
     def steps(self, plan: TxnPlan) -> Steps[TxnResponse | LargeTxnResponse]:
         """Execute all operations in order."""
@@ -299,33 +309,52 @@ class _Execution:
             operations, response = levels[-1]
             operation = next(operations, None)
             if operation is None:
+                self._add_encoded(response)
                 levels.pop()
                 continue
-            operation_response = response.responses.add()
             if isinstance(operation, DecodedTxn):
-                nested = operation_response.response_txn
+                nested = self._add_operation(response).response_txn
                 nested.header.SetInParent()
                 nested.succeeded = next(remaining)
                 levels.append((iter(operation.branch(nested.succeeded)), nested))
             elif isinstance(operation, DecodedRange):
                 if self._needs_response:
-                    yield self._try_range(operation, operation_response)
+                    yield self._try_range(operation, response)
             elif isinstance(operation, DecodedPut):
-                self._put(operation, operation_response.response_put)
+                self._put(operation, response)
             else:
-                yield from self._delete(operation, operation_response.response_delete_range)
+                yield from self._delete(operation, self._add_operation(response).response_delete_range)
             yield 1
         return LargeTxnResponse(outermost, self._open_ranges) if self._open_ranges else outermost
 
-    def _put(self, request: DecodedPut, response: PutResponse) -> None:
+    def _add_encoded(self, response: TxnResponse) -> None:
+        if self._encoded:
+            response.MergeFromString(b"".join(self._encoded))
+            self._encoded = []
+
+    def _add_operation(self, response: TxnResponse) -> ResponseOp:
+        self._add_encoded(response)
+        return response.responses.add()
+
+    def _encode_operation(self, response: TxnResponse, tag: bytes, body: bytes) -> None:
+        size = encode_varint(len(body))
+        self._encoded.append(
+            b"%b%b%b%b%b" % (RESPONSES, encode_varint(1 + len(size) + len(body)), tag, size, body)
+        )
+        if len(self._encoded) >= _JOINED_FIELDS_MAX or len(body) >= PART_BYTES_MIN:
+            self._add_encoded(response)
+
+    def _put(self, request: DecodedPut, response: TxnResponse) -> None:
         writer = self._writer
         lessor = self._lessor
         assert writer is not None, "a put in a read-only Txn"
         assert lessor is not None, "a put in a read-only Txn"
         previous = apply_put(writer, lessor, request)
-        response.header.revision = writer.revision
-        if previous is not None:
-            response.prev_kv.MergeFromString(previous)
+        if self._needs_response:
+            body = encode_operation_header(writer.revision)
+            if previous is not None:
+                body += encode_field(_PREV_KV, previous)
+            self._encode_operation(response, RESPONSE_PUT, body)
 
     def _delete(self, request: DecodedDelete, response: DeleteRangeResponse) -> Steps[None]:
         writer = self._writer
@@ -335,15 +364,15 @@ class _Execution:
         yield from delete_steps(writer, lessor, request, response, self._needs_response)
         response.header.revision = writer.revision
 
-    def _try_range(self, read: DecodedRange, operation: ResponseOp) -> int:
+    def _try_range(self, read: DecodedRange, response: TxnResponse) -> int:
         """Like `_range`. In a Txn that writes, damage fails the response, but not the entry."""
         request = read.message
         try:
             may_be_get = self._bytes_left > 0 and not read.range_end
-            single = single_key(request.SerializeToString()) if may_be_get else None
-            if single is None:
-                return self._range(request, operation)
-            self._get(single[0], operation)
+            if not (may_be_get and (request is None or single_key(request.SerializeToString()))):
+                request = RangeRequest(key=read.key) if request is None else request
+                return self._range(request, self._add_operation(response))
+            self._get(read.key, response)
         except READ_ERRORS as error:
             if self._writer is None:
                 for open_range in self._open_ranges:
@@ -353,14 +382,14 @@ class _Execution:
             return 1
         return 0
 
-    def _get(self, key: bytes, operation: ResponseOp) -> None:
+    def _get(self, key: bytes, response: TxnResponse) -> None:
         """Fast path of `_range` for the current value of one key, which needs no range reader."""
         data = encode_operation_header(self._reader.revision)
         kv = self._reader.get(key)
         if kv is not None:
             self._bytes_left -= len(kv)
             data = encode_single(data, kv)
-        operation.response_range.MergeFromString(data)
+        self._encode_operation(response, RESPONSE_RANGE, data)
 
     def _range(self, request: RangeRequest, operation: ResponseOp) -> int:
         """Open a range and read its first step if the budget allows. Return the number of rows visited."""

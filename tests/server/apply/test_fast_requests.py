@@ -1,5 +1,6 @@
 """The fast path for Puts, deletes and Txns decodes and executes requests like the general path."""
 
+import random
 from typing import TYPE_CHECKING, Any
 from unittest.mock import Mock
 
@@ -11,12 +12,13 @@ from etcdpy.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeR
 from etcdpy.proto.wire.fast_requests import (
     COMPARES_MAX,
     fast_decode_delete,
+    fast_decode_flat_txn,
     fast_decode_put,
     fast_decode_txn,
 )
 from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, MessageTxn, convert_put
 from etcdpy.server.apply.permissions import PermissionChecks
-from etcdpy.server.apply.request_checks import check_put, check_txn, is_txn_read_only
+from etcdpy.server.apply.request_checks import check_put, check_txn, is_txn_read_only, is_txn_serializable
 from etcdpy.server.apply.requests import convert_request
 from etcdpy.server.apply.short_writes import apply_short_txn
 from etcdpy.server.interfaces.errors import KeyNotFound, ServerError
@@ -120,6 +122,7 @@ def test_malformed_request_is_decoded_as_by_protobuf_or_refused(data: bytes) -> 
         (fast_decode_put, PutRequest),
         (fast_decode_delete, DeleteRangeRequest),
         (fast_decode_txn, TxnRequest),
+        (fast_decode_flat_txn, TxnRequest),
     ):
         simple: Any = read(data)  # type: ignore[operator]
         if simple is not None:
@@ -204,6 +207,58 @@ def test_fast_path_gives_the_same_results_as_the_general_path(
             found = fast_twin.apply(*((apply_txn, request) if simple is None else (apply_short_txn, simple)))
         assert found == expected, request
     assert fast_twin.state() == general_twin.state()
+
+
+def flat_txn(chance: random.Random) -> TxnRequest:
+    request = TxnRequest()
+    keys = [b"%d" % number for number in range(12)] + [b"k" * 200]
+    for _ in range(chance.choice([0, 0, 1, 5])):
+        request.compare.add(key=chance.choice(keys), result=Compare.GREATER, version=chance.randrange(3))
+    put_share = chance.choice([0, 0.5, 1])
+    for branch in (request.success, request.failure):
+        for key in chance.choices(keys, k=chance.randrange(6)):
+            if chance.random() < put_share:
+                value = chance.choice([b"", b"v", bytes(2000)])
+                branch.add(request_put=PutRequest(key=key, value=value, lease=chance.choice([0, 0, 5, 5, 7])))
+            else:
+                branch.add(request_range=RangeRequest(key=key))
+    return request
+
+
+def test_flat_txn_is_valid_and_gives_the_same_results_as_the_general_path(twins) -> None:
+    fast_twin, general_twin = twins
+    chance = random.Random(1)
+    for _ in range(300):
+        request = flat_txn(chance)
+        flat = fast_decode_flat_txn(request.SerializeToString(), 4)
+        try:
+            check_txn(request, 4)
+        except ServerError:
+            assert flat is None
+            continue
+        if not request.success and not request.failure:
+            assert flat is None  # it needs no quorum
+            continue
+        assert flat.writes != is_txn_read_only(request)
+        assert not is_txn_serializable(request)
+        assert fast_twin.apply(apply_txn, flat) == general_twin.apply(apply_txn, request)
+    assert fast_twin.state() == general_twin.state()
+
+
+def test_flat_txn_with_a_changed_byte_is_canonical_and_valid_or_refused() -> None:
+    chance = random.Random(2)
+    accepted = 0
+    for _ in range(1500):
+        data = bytearray(flat_txn(chance).SerializeToString() or b"x")
+        data[chance.randrange(min(len(data), 60))] = chance.choice([0, 1, 0x0A, 0x12, 0x1A, 0x22, 0x31, 0x80])
+        flat = fast_decode_flat_txn(bytes(data))
+        if flat is not None:
+            accepted += 1
+            request = TxnRequest.FromString(bytes(data))
+            check_txn(request, 128)
+            assert request.SerializeToString() == data
+            assert as_message(flat) == without_empty_unions(request)
+    assert accepted > 50
 
 
 @pytest.mark.patches

@@ -37,6 +37,7 @@ from etcdpy.proto.rpc_pb2 import (
 from etcdpy.proto.wire.fast_requests import (
     COMPARES_MAX,
     fast_decode_delete,
+    fast_decode_flat_txn,
     fast_decode_put,
     fast_decode_txn,
     single_key,
@@ -168,17 +169,28 @@ class KV(Service):
             else:
                 self.propose_canonical(call, "txn", data)
             return
+        flat = fast_decode_flat_txn(data, member.config.max_txn_ops)
+        if flat is not None:
+            self._check_space(flat)
+            if flat.writes:
+                self._propose_write(call, "txn", flat, data, partial(self._send_txn_result, call))
+            else:
+                self._read_txn(call, flat, False)
+            return
         request = decode_request(TxnRequest, data)
         txn = MessageTxn(request)
         self._check_space(txn)
         check_txn(request, member.config.max_txn_ops)
         if is_txn_read_only(request):
-            read = LongRead(member, call, txn)
-            read.start(ReadOnlyTxn(read, self, txn).waits(is_txn_serializable(request)))
+            self._read_txn(call, txn, is_txn_serializable(request))
         else:
             self.check_room_to_delete(call, request)
             done = partial(self._send_txn_result, call)
             self._propose_write(call, "txn", txn, encode_canonical(request), done)
+
+    def _read_txn(self, call: Call, txn: DecodedTxn, is_serializable: bool) -> None:
+        read = LongRead(self._member, call, txn)
+        read.start(ReadOnlyTxn(read, self, txn).waits(is_serializable))
 
     def _propose_write(
         self, call: Call, kind: str, operation: Operation, data: bytes, done: Done | None = None
