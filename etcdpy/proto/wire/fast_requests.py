@@ -9,6 +9,7 @@ write. The fast path covers:
 - a Txn with up to `COMPARES_MAX` single-key compares, and at most one such write or single-key read per
   branch,
 - a Txn with up to `FLAT_OPERATIONS_MAX` such compares, and as many such puts and reads per branch.
+  Its reads may name a revision.
 
 The decoders return None for all other requests, including malformed ones. Protobuf decodes those, and
 `kv_requests` converts them to the same types. `tests/server/apply/test_fast_requests.py` compares both paths.
@@ -20,7 +21,7 @@ varints, and no zero or empty fields except in a oneof.
 
 from typing import Final
 
-from etcdpy.proto.rpc_pb2 import Compare
+from etcdpy.proto.rpc_pb2 import Compare, RangeRequest
 from etcdpy.proto.wire.kv_requests import (
     TARGET_CREATE,
     TARGET_LEASE,
@@ -50,6 +51,7 @@ _BYTES_3: Final = 0x1A
 _VARINT_1: Final = 0x08
 _VARINT_2: Final = 0x10
 _VARINT_3: Final = 0x18
+_VARINT_4: Final = 0x20
 _COMPARE_VALUE: Final = 7 << 3 | 2
 # The numeric fields of Compare.target_union: version = 4, create_revision = 5, mod_revision = 6, lease = 8.
 _COMPARE_NUMBERS: Final = {
@@ -79,6 +81,20 @@ def single_key(data: bytes) -> tuple[bytes, bool] | None:
     if size == end + 2 and data[end:] == b"\x38\x01":  # serializable = 7, true
         return data[2:end], True
     return None
+
+
+def revision_of_get(data: bytes) -> int:
+    """Return the revision of a RangeRequest that has only a key and a revision. Return 0 for any other."""
+    if not data or data[0] != _BYTES_1:
+        return 0
+    try:
+        key_start, key_end = _shortest_bounds(data, 1, len(data))
+        if key_start == key_end or key_end == len(data) or data[key_end] != _VARINT_4:
+            return 0
+        revision, end = decode_minimal(data, key_end + 1, True)
+    except ValueError, IndexError:
+        return 0
+    return revision if end == len(data) and revision > 0 else 0
 
 
 def fast_decode_put(data: bytes, position: int = 0, end: int = 0) -> DecodedPut | None:
@@ -174,7 +190,7 @@ def fast_decode_flat_txn(data: bytes, operations_max: int = FLAT_OPERATIONS_MAX)
             if tag == _BYTES_1:
                 txn.compared.append(_decode_compare(data, start, position))
                 continue
-            operation = _decode_operation(data, start, position)
+            operation = _decode_operation(data, start, position, True)
             if isinstance(operation, DecodedPut) and operation.key not in written:
                 written.add(operation.key)
                 txn.writes = True
@@ -186,7 +202,7 @@ def fast_decode_flat_txn(data: bytes, operations_max: int = FLAT_OPERATIONS_MAX)
     return txn if txn.success or txn.failure else None
 
 
-def _decode_operation(data: bytes, start: int, end: int) -> Operation:
+def _decode_operation(data: bytes, start: int, end: int, allows_revision: bool = False) -> Operation:
     """Decode a RequestOp that puts, deletes or reads one key."""
     if start == end:
         raise _NeedsProtobuf
@@ -204,6 +220,9 @@ def _decode_operation(data: bytes, start: int, end: int) -> Operation:
         return DecodedRange(key, b"", None)
     if key and tag == _BYTES_3:
         return DecodedDelete(key, b"", False)
+    if allows_revision and tag == _BYTES_1 and revision_of_get(data[start:end]):
+        message = RangeRequest.FromString(data[start:end])
+        return DecodedRange(message.key, b"", message)
     raise _NeedsProtobuf
 
 

@@ -64,6 +64,9 @@ class TxnReader(Protocol):
     def get(self, key: bytes, /) -> bytes | None:
         """Return the serialized KeyValue of a key, or None if the key does not exist."""
 
+    def get_at(self, key: bytes, revision: int, /) -> bytes | None:
+        """Like `get`, at a revision from `compact_revision` to `revision`."""
+
     def open_range(self, request: RangeRequest, /) -> RangeReader:
         """Open a reader at the requested revision, or at the current state if the request has none."""
 

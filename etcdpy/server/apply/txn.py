@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest, TxnResponse
-from etcdpy.proto.wire.fast_requests import single_key
+from etcdpy.proto.wire.fast_requests import revision_of_get, single_key
 from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedRange, DecodedTxn, nested_txns
 from etcdpy.proto.wire.protobuf import encode_field, encode_varint
 from etcdpy.proto.wire.responses import (
@@ -366,13 +366,12 @@ class _Execution:
 
     def _try_range(self, read: DecodedRange, response: TxnResponse) -> int:
         """Like `_range`. In a Txn that writes, damage fails the response, but not the entry."""
-        request = read.message
         try:
-            may_be_get = self._bytes_left > 0 and not read.range_end
-            if not (may_be_get and (request is None or single_key(request.SerializeToString()))):
-                request = RangeRequest(key=read.key) if request is None else request
+            revision = _revision_to_get(read) if self._bytes_left > 0 else -1
+            if revision < 0:
+                request = RangeRequest(key=read.key) if read.message is None else read.message
                 return self._range(request, self._add_operation(response))
-            self._get(read.key, response)
+            self._get(read.key, revision, response)
         except READ_ERRORS as error:
             if self._writer is None:
                 for open_range in self._open_ranges:
@@ -382,10 +381,10 @@ class _Execution:
             return 1
         return 0
 
-    def _get(self, key: bytes, response: TxnResponse) -> None:
-        """Fast path of `_range` for the current value of one key, which needs no range reader."""
+    def _get(self, key: bytes, revision: int, response: TxnResponse) -> None:
+        """Fast path of `_range` for one key, which needs no range reader."""
         data = encode_operation_header(self._reader.revision)
-        kv = self._reader.get(key)
+        kv = self._reader.get_at(key, revision) if revision else self._reader.get(key)
         if kv is not None:
             self._bytes_left -= len(kv)
             data = encode_single(data, kv)
@@ -416,6 +415,14 @@ class _Execution:
         for kv in kvs:
             response.kvs.add().MergeFromString(kv)
         return reader.rows
+
+
+def _revision_to_get(read: DecodedRange) -> int:
+    """Return the revision of a plain get, which is 0 for the current one. Return -1 for other reads."""
+    if read.message is None:
+        return 0
+    data = b"" if read.range_end else read.message.SerializeToString()
+    return 0 if single_key(data) else revision_of_get(data) or -1
 
 
 def _check_lease(lessor: Lessor, lease: int) -> None:

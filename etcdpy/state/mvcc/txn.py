@@ -160,6 +160,11 @@ class WriteTxn:
         self._metrics.ranges += 1
         return self._store.get(key)
 
+    def get_at(self, key: bytes, revision: int) -> bytes | None:
+        self._operations += 1
+        self._metrics.ranges += 1
+        return self._store.get_at(key, revision)
+
     def open_range(self, request: RangeRequest) -> RangeReader:
         """Like `Store.open_range`. The reader stays usable after the transaction has ended."""
         self._operations += 1

@@ -143,6 +143,9 @@ class ModelStore:
         found = self._model.range(key, range_end, revision if revision > 0 else None)
         return ModelRange([] if count_only else [kv.encode() for kv in found], len(found), self.revision)
 
+    def get_at(self, key: bytes, revision: int) -> bytes | None:
+        return next(iter(self.range(key, revision=revision).kvs), None)
+
     def open_range(self, request: pb.RangeRequest) -> ModelReader:
         return ModelReader(self.range(request.key, request.range_end, revision=request.revision), request)
 

@@ -221,7 +221,7 @@ def flat_txn(chance: random.Random) -> TxnRequest:
                 value = chance.choice([b"", b"v", bytes(2000)])
                 branch.add(request_put=PutRequest(key=key, value=value, lease=chance.choice([0, 0, 5, 5, 7])))
             else:
-                branch.add(request_range=RangeRequest(key=key))
+                branch.add(request_range=RangeRequest(key=key, revision=chance.choice([0, 0, 1])))
     return request
 
 

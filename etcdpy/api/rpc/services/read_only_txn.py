@@ -181,6 +181,10 @@ class CountedReads:
         self.count += 1
         return self._source.get(key)
 
+    def get_at(self, key: bytes, revision: int) -> bytes | None:
+        self.count += 1
+        return self._source.get_at(key, revision)
+
     def open_range(self, request: RangeRequest) -> RangeReader:
         self.count += 1
         return self._source.open_range(request)
@@ -211,6 +215,10 @@ class StoreAt:
     def get(self, key: bytes) -> bytes | None:
         kvs = self.open_range(RangeRequest(key=key)).read_all()
         return kvs[0] if kvs else None
+
+    def get_at(self, key: bytes, revision: int) -> bytes | None:
+        self._store.check_revision(revision)
+        return self._store.get_at(key, revision)
 
     def open_range(self, request: RangeRequest) -> RangeReader:
         """Open a range reader at this view's revision, like `Store.open_range`."""
