@@ -286,8 +286,7 @@ class Gateway:
         try:
             return await self._write_stream(request, route, call)
         finally:
-            if reader is not None:
-                reader.cancel()
+            if reader is not None and reader.cancel():
                 await asyncio.gather(reader, return_exceptions=True)
 
     async def _write_stream(self, request: Request, route: Route, call: GatewayCall) -> Response | None:
@@ -351,7 +350,10 @@ class Gateway:
                     await call.wait_readable()
                     has_received = True
                     call.receive(data)
-                    await asyncio.sleep(0)  # one message per iteration of the event loop
+                    # One message per iteration of the event loop. After the last one, a pause would split the
+                    # response to a keep-alive into two writes.
+                    if request.body.buffered_bytes or not (request.body.is_complete and splitter.is_empty):
+                        await asyncio.sleep(0)
                 chunk = b""  # keep no copy while waiting for more
                 request.body.kept_bytes = splitter.held_bytes
         except (MalformedJson, RpcError) as error:
