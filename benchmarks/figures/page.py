@@ -28,19 +28,24 @@ class MissingMark(Exception):
 
 
 def write(result: dict[str, Any], page: Path) -> None:
+    """Write the sections of a result that the page shows. Raises MissingMark."""
+    found = sections(result)
+    write_sections({name: found[name] for name in PAGE_SECTIONS}, page)
+
+
+def write_sections(found: dict[str, str], page: Path) -> None:
     """Replace what is between `<!-- figures: NAME -->` and `<!-- end -->`.
 
     Raises:
         MissingMark: a section has no marks. Nothing was written.
     """
     text = page.read_text()
-    found = sections(result)
-    for name in PAGE_SECTIONS:
+    for name, section in found.items():
         begin, end = f"<!-- figures: {name} -->", "<!-- end -->"
         place = re.search(f"{begin}((?:(?!<!-- figures: ).)*?){end}", text, re.DOTALL)
         if place is None:
             raise MissingMark(f"{page} lacks the lines {begin} and {end}")
-        text = f"{text[: place.start(1)]}\n\n{found[name]}\n\n{text[place.end(1) :]}"
+        text = f"{text[: place.start(1)]}\n\n{section}\n\n{text[place.end(1) :]}"
     page.write_text(text)
 
 
