@@ -156,7 +156,7 @@ class Rejoining:
         # A removed member never learns the outcome of its writes. So new ones go elsewhere, and an entry that
         # changes nothing shows when those in flight have ended.
         self._member.is_removed = True
-        await result_of(lambda done: self._member.propose_internal("alarm", AlarmRequest(), done))
+        await result_of(partial(self._member.propose_internal, "alarm", AlarmRequest()))
         outcome: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         self._runtime.api.change_members(MemberRemoveRequest(ID=self._member.member_id), outcome.set_result)
         if (refusal := (await asyncio.shield(outcome)).error) is not None:

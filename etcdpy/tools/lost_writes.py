@@ -98,11 +98,12 @@ class LostWrites:
                 found.append(data)
         if not found:
             raise CommandError(f"{name} has no data of a cluster that the one at the endpoints has replaced")
-        while found:
+        while True:
             if is_bbolt((data := found.pop(0)).backend):
                 raise CommandError(f"etcd has written {data.data_dir}, and only etcdpy's data can be read")
             source = DirectorySource(str(data.data_dir), data, 1, stack)
-            if source.has_written or source.facts.damage:  # a repeated `recover` leaves data without writes
+            # A repeated `recover` leaves data without writes.
+            if source.has_written or source.facts.damage or not found:
                 break
         self.notes += [f"Older data was not read: {data.data_dir}" for data in found]
         if damage := "its peers disagree" if source.facts.has_disagreement else source.verified().damage:
