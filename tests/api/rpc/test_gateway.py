@@ -62,6 +62,19 @@ async def test_range_returns_what_was_put(tmp_path: Path) -> None:
         peer.close()
 
 
+@pytest.mark.parametrize("release", ["resume_reading", "cancel"])
+@on_both_loops
+async def test_paused_reader_continues_when_its_call_resumes_or_ends(release: str) -> None:
+    call = GatewayCall("/", {}, "peer", None)
+    call.pause_reading()
+    reader = asyncio.create_task(call.wait_readable())
+    await asyncio.sleep(0)
+    assert not reader.done()
+    getattr(call, release)()
+    await asyncio.sleep(0)
+    assert reader.done()
+
+
 def test_watchers_share_a_few_short_lines() -> None:
     method = make_router(port_member(), Health()).method("/etcdserverpb.Watch/Watch")  # type: ignore[arg-type]
     route = Route(method, WatchRequest, WatchResponse)
