@@ -146,6 +146,7 @@ async def test_serializable_txns_need_no_quorum() -> None:
 async def test_invalid_requests_are_not_proposed() -> None:
     member = FakeMember(config=FakeConfig(max_txn_ops=2))
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
+    get = pb.RequestOp(request_range=pb.RangeRequest(key=b"a"))
     rejections = [
         (RANGE, pb.RangeRequest(), "key is not provided"),
         (RANGE_STREAM, pb.RangeRequest(), "key is not provided"),
@@ -154,6 +155,7 @@ async def test_invalid_requests_are_not_proposed() -> None:
         (PUT, pb.PutRequest(key=b"a", lease=1, ignore_lease=True), "lease is provided"),
         (DELETE, pb.DeleteRangeRequest(), "key is not provided"),
         (TXN, pb.TxnRequest(success=[put] * 3), "too many operations in txn request"),
+        (TXN, pb.TxnRequest(success=[put, get, get]), "too many operations in txn request"),
         (TXN, pb.TxnRequest(success=[put] * 2), "duplicate key given in txn request"),
         (TXN, pb.TxnRequest(success=[pb.RequestOp()]), "key not found"),
         (TXN, pb.TxnRequest(compare=[pb.Compare()]), "key is not provided"),
@@ -171,6 +173,8 @@ async def test_without_space_only_requests_that_add_data_are_rejected() -> None:
     async with serving_member(member) as client:
         assert await client.expect_error(PUT, pb.PutRequest(key=b"a")) == (8, text)
         assert await client.expect_error(TXN, pb.TxnRequest()) == (8, text)
+        puts = [pb.RequestOp(request_put=pb.PutRequest(key=key)) for key in (b"a", b"b")]
+        assert await client.expect_error(TXN, pb.TxnRequest(success=puts)) == (8, text)
         assert await client.expect_error("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest()) == (
             8,
             text,

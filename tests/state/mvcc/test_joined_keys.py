@@ -10,7 +10,7 @@ from etcdpy.proto.rpc_pb2 import RangeRequest, RangeResponse
 from etcdpy.proto.wire.key_values import SHORT_KEY_BYTES_MAX, write_key_field
 from etcdpy.proto.wire.responses import kv_fields
 from etcdpy.storage.backend import BackendCorrupt, Bucket
-from tests.state.mvcc.damaging import flip
+from tests.state.mvcc.damaging import change_file, flip
 
 KEYS = [b"k" * size for size in range(1, 200)]
 
@@ -43,5 +43,24 @@ def test_keys_of_any_length_are_joined_in_limited_chunks(disk):
 def test_damaged_entry_is_found(disk, key, place):
     disk.put_all(KEYS)
     disk.backend.put(Bucket.INDEX, key, flip(place, 2)(disk.backend.get(Bucket.INDEX, key)))
+    with pytest.raises(BackendCorrupt):
+        list(joined_chunks(disk.store))
+
+
+def test_outdated_entry_of_a_short_list_is_found(disk):
+    disk.put_all(KEYS[:3])
+    outdated = disk.backend.get(Bucket.INDEX, KEYS[1])
+    disk.put(KEYS[1])
+    disk.compact(3)
+    disk.backend.put(Bucket.INDEX, KEYS[1], outdated)
+    with pytest.raises(BackendCorrupt):
+        list(joined_chunks(disk.store))
+
+
+def test_intact_row_in_the_wrong_place_is_found(disk):
+    keys = [b"k%02d" % number for number in range(40)]
+    disk.put_all(keys)
+    replaced, repeated = (key + disk.backend.get(Bucket.INDEX, key) for key in (keys[20], keys[10]))
+    change_file(disk, replaced, repeated)
     with pytest.raises(BackendCorrupt):
         list(joined_chunks(disk.store))

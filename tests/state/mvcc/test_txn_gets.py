@@ -56,6 +56,12 @@ def test_fast_path_equals_the_general_one_at_each_revision(disk):
         assert responses[0] == responses[1]
 
 
+def test_get_at_a_revision_keeps_its_other_fields(disk):
+    disk.put(b"a")
+    (response,) = read(disk, gets(b"a", revision=2, count_only=True)).responses
+    assert (response.response_range.count, list(response.response_range.kvs)) == (1, [])
+
+
 def test_get_at_a_revision_that_is_compacted_during_the_compares_fails(disk):
     disk.put(b"a")
     disk.put(b"a")
