@@ -130,3 +130,8 @@ def test_steps_are_bounded_on_any_machine(size):
         chunks.append(buffer.take())
     assert b"".join(chunks) == b"".join(kv_fields(kvs))
     assert max(map(len, chunks)) <= (size + 3) * min(CHUNK_KEYS_MAX, CHUNK_BYTES // size + 1)
+
+
+def test_joined_keys_of_several_steps_stay_in_chunks_of_their_own():
+    buffer = ListBuffer(Queues().shared, [b"", b"first", b"", b"second"], 11)
+    assert [buffer.take(), buffer.take()] == [b"first", b"second"]

@@ -68,6 +68,8 @@ def _take_chunk(fields: list[bytes]) -> bytes:
     while end < min(len(fields), 2 * CHUNK_KEYS_MAX) and size < CHUNK_BYTES:
         size += len(fields[end + 1])
         end += 2
+        if not fields[end - 2]:  # this pair has all keys of a step of `RangeReader.read_fields`
+            break
     chunk = b"".join(fields[:end])
     del fields[:end]
     return chunk
