@@ -205,6 +205,8 @@ class FakeConfig:
     max_request_bytes: int = 1_572_864
     max_txn_ops: int = 128
     client_cert_auth: bool = False
+    data_dir: Path = Path("absent.etcd")
+    wal_dir: Path | None = None
 
 
 @dataclass

@@ -64,6 +64,7 @@ def test_every_rpc_of_etcd_is_served(router: Router) -> None:
         "grpc.health.v1.Health": 3,
         "etcdpy.Learner": 1,
         "etcdpy.Overload": 1,
+        "etcdpy.Recovery": 1,
         "etcdpy.Top": 1,
         "etcdpy.Usage": 1,
     }
