@@ -3,6 +3,7 @@
 main                    the entry point, which reports errors and returns the exit code
 commands                the command tree, with `flags` and `help_texts`; read it first
 client                  the connection, set up from flags and `ETCDCTL_*`; `connection_log` logs errors
+silent_endpoints        skips the endpoints that would each cost a dial timeout
 contexts                replaces those variables with the file of `--context`
 responses               the output of each response, with `json_format` and `fields_format`
 printer                 prints an output in the format chosen by `--write-out`

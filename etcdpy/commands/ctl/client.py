@@ -11,7 +11,6 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, redirect_stdout
 from dataclasses import replace
-from functools import partial
 from typing import Any, Final
 lazy import getpass
 
@@ -52,12 +51,13 @@ lazy from etcdpy.client.errors import (
     Unavailable,
 )
 lazy from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
-lazy from etcdpy.client.settings import BadEndpoint, Settings, Tls, needs_tls
+lazy from etcdpy.client.settings import BadEndpoint, Endpoint, Settings, Tls, needs_tls
 lazy from etcdpy.client.sync_async import iterate_sync, run_sync
 lazy from etcdpy.client.transport.caller import Caller
 lazy from etcdpy.client.transport.srv import find_urls
 lazy from etcdpy.client.transport.sync_transport import SyncTransport
 lazy from etcdpy.commands.ctl.ineffective import find_ineffective
+lazy from etcdpy.commands.ctl.silent_endpoints import find_reachable
 lazy from etcdpy.net.web_proxy import BadProxy
 lazy from etcdpy.operations.doctor.causes import Failure, FailureCause
 
@@ -87,12 +87,22 @@ class CommandClient:
         self.printer = printer
         self.transport: SyncTransport = SyncTransport(settings)
         self.caller: Caller = Caller(settings, self.transport)
-        self.caller.on_failure = partial(note_failure, settings)
+        self.caller.on_failure = self._note_failure
+        self._has_failed = False
+
+    def _note_failure(self, endpoint: Endpoint) -> None:
+        note_failure(self.settings, endpoint)
+        others = [text for text in self.caller.endpoints if text != endpoint.text]
+        if len(others) > 1 and not (self._has_failed or self.settings.proxy_from_env):
+            self._has_failed = True
+            if reachable := find_reachable(others, self.settings.dial_timeout):
+                self.caller.set_endpoints(dict.fromkeys([reachable, *others, endpoint.text]))
 
     def authenticate(self) -> None:
         """Fetch an auth token if a user is set. On failure, exit with EXIT_BAD_CONNECTION like etcdctl."""
+        dials = min(len(self.settings.endpoints), 2)  # the first endpoint may be silent
         with command_errors(EXIT_BAD_CONNECTION):
-            run_sync(self.caller.token(self.caller.deadline(self.settings.dial_timeout)))
+            run_sync(self.caller.token(self.caller.deadline(dials * self.settings.dial_timeout)))
 
     @property
     def command_timeout(self) -> float:
