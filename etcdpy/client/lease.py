@@ -284,7 +284,8 @@ class LeaseCalls(Calls):
 
 def _reporting_loss[T: BaseLease](lease: T) -> T:
     """Make a loss a problem, until the program has handled it or has let go of the object."""
-    handle, reporter = lease._handle, lease._reporter
+    handle = lease._handle
+    reporter = lease._reporter
 
     def report() -> None:
         error = handle.loss_error

@@ -9,10 +9,10 @@ In both, this module checks that the join will work, and ends the member. The st
 """
 
 import asyncio
+import os
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from pathlib import Path
 from typing import Final
 
 from etcdpy.api.callbacks import result_of
@@ -37,7 +37,7 @@ lazy from etcdpy.server.runtime import Runtime
 CHECK_INTERVAL_S: Final = 0.5
 # The pause after an obstacle to following, which is logged each time.
 RETRY_S: Final = 5.0
-_INSTALLED_AT: Final = Path(__file__).stat().st_mtime_ns
+_INSTALLED_AT: Final = os.stat(__file__).st_mtime_ns
 
 
 class Rejoining:
@@ -114,7 +114,7 @@ class Rejoining:
             return "it does not run as a program with --learner-serves-clients and --join"
         try:
             # A start imports more modules, which would now be those of another release.
-            if Path(__file__).stat().st_mtime_ns != _INSTALLED_AT:
+            if os.stat(__file__).st_mtime_ns != _INSTALLED_AT:
                 return "its program files have been replaced since its start; restart it"
             preparation.check_settings(self._config, self._root_password)
             judge_start(self._config, has_data=False, has_password=bool(self._root_password))

@@ -9,7 +9,17 @@ from typing import Final
 OWN_COMMANDS: Final = {
     "etcdpyctl": (
         *("apply", "backup now", "cp", "doctor", "dump", "edit", "find", "history"),
-        *("kube deleted", "kube undelete", "lost-writes", "ls", "mv", "rollback", "top", "usage"),
+        *(
+            "kube deleted",
+            "kube undelete",
+            "lost-writes",
+            "ls",
+            "mv",
+            "rollback",
+            "switchover",
+            "top",
+            "usage",
+        ),
     ),
     "etcdpyutl": (
         *("backup export", "backup list", "backup restore", "backup verify"),

@@ -80,7 +80,7 @@ class Survey:
             views = [*(seen.confirmed.values() or seen.views)]
             # Only the voters of another cluster can tell whether it serves, and which ones it has replaced.
             cluster_ids = {view.cluster_id for view in views}
-            joined = filter(None, (one.view for one in self.listings if one.url in self._api.join_urls))
+            joined = filter(None, (found.view for found in self.listings if found.url in self._api.join_urls))
             views += [view for view in joined if view.cluster_id not in cluster_ids]
             self._known = list({member: None for view in views for member in view.members}) or asked
             if set(self._known) <= set(asked):
@@ -137,17 +137,18 @@ class Survey:
         only if their cluster serves at a URL of `--join`, because the operator must then choose.
         """
         replaced = {cluster_id for answer in answers.values() for cluster_id in answer.replaced_ids}
-        served = {urls: one.view.cluster_id for urls, one in answers.items() if one.view and one.is_healthy}
+        ids = {urls: answer.view.cluster_id for urls, answer in answers.items() if answer.view}
+        served = {urls: cluster_id for urls, cluster_id in ids.items() if answers[urls].is_healthy}
         serving = set(served.values())
         views = [listing.view for listing in joined if listing.view]
         # `recover --skip-peer-check` names no old cluster. But its member serves at a URL of the old list.
-        stale = {view.cluster_id for view in views if any(one.peer_urls in served for one in view.members)}
+        stale = {view.cluster_id for view in views if any(old.peer_urls in served for old in view.members)}
         views = [view for view in views if view.cluster_id not in (replaced | stale) - serving]
         listed = filter(None, (answers[urls].view for urls in self._listed))
         views += [view for view in listed if view.cluster_id not in replaced]
         if not (chosen := self._applicant.cluster_id):
             return views
-        heirs = {one.view.cluster_id for one in answers.values() if one.view and chosen in one.replaced_ids}
+        heirs = {cluster_id for urls, cluster_id in ids.items() if chosen in answers[urls].replaced_ids}
         wanted = heirs if heirs and chosen not in serving else {chosen}
         return [view for view in views if view.cluster_id in wanted]
 

@@ -47,7 +47,8 @@ class Switchover:
         self._plan()
         if not self.steps:
             return
-        action, member = step = self.steps[0]
+        step = self.steps[0]
+        action, member = step
         if action in ("demote", "remove") and (action, member.id) not in self._confirmed:
             raise Refusal(f"{member.name} {member.problem or 'has changed since the plan was shown'}")
         if action == "await-clients":

@@ -60,7 +60,7 @@ def test_a_quorum_with_unread_writes_is_fenced_until_the_operator_goes_back(site
         assert "lacks up to 7 of this member's writes" in site.log(member)
     eventually(lambda: "has fenced m2, m3" in site.findings(recovered)["other-cluster"], 60)
     findings = site.findings(recovered)
-    assert "up to 7 writes" in findings["other-cluster"]
+    assert "may have 7 writes" in findings["left-out-writes"]
     assert "split-brain" not in findings
     assert not any("peer refused" in site.log(member) for member in old)
 
@@ -87,7 +87,9 @@ def test_after_going_back_they_serve_beside_the_new_cluster_and_both_sides_repor
     site.serve(*old)
     for member in (recovered, old[0]):
         site.wait_for(member, SPLIT_BRAIN)
-        assert "up to 7 writes" in site.findings(member)["split-brain"]
+        findings = site.findings(member)
+        assert "split-brain" in findings
+        assert "may have 7 writes" in findings["left-out-writes"]
     assert (site.count(recovered, "unread"), site.count(old[0], "unread")) == (0, 7)
     for member in old:
         site.kill(member)
