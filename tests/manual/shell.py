@@ -21,7 +21,8 @@ from tests.support.tiers import installed_program, needs
 
 HERE = Path(__file__).parent
 INSTALLED = Path(sys.executable).parent
-SECONDS_MAX = 240
+# Only ends a script that hangs. The longest page starts three clusters, and moves each between two sites.
+SECONDS_MAX = 600
 # On this interface, all addresses of the subnet are local. Every connection to them comes from 10.0.0.1.
 NETWORK = "ip link set lo up && ip address add 10.0.0.1/24 dev lo"
 # Only root may create a network namespace, and a user namespace makes anyone root inside it.

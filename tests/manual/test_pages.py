@@ -26,6 +26,7 @@ def test_page_for_nodes_follows_the_rules(name):
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=() if name == "start" else pytest.mark.release) for name in TEXTS]
 )
+@pytest.mark.timeout(660)
 def test_commands_work(name, tmp_path):
     shell.run(script_of(TEXTS[name]), tmp_path)
 
