@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission, UserAddOptions
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.proto.wire.kv_requests import DecodedPut, MessageTxn, ranges_read
+from etcdpy.proto.wire.kv_requests import DecodedPut, FlatTxn, MessageTxn, ranges_read
 from etcdpy.server.agreement.comparison import INTERVAL_S
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.interfaces.proposals import Result
@@ -443,7 +443,7 @@ def skip_next_change(process: Process) -> None:
         if name != "txn" or not any(key in KEYS for key, _ in ranges_read(request)[2]):
             return apply(name, request, *others)
         del applier.apply
-        if isinstance(request, MessageTxn) and isinstance(request.branch(True).pop(), DecodedPut):
+        if isinstance(request, MessageTxn | FlatTxn) and isinstance(request.branch(True).pop(), DecodedPut):
             return apply(name, request, *others)
         applier.kind_name = name
         return Result(revision=process.member.state.store.revision)
