@@ -58,7 +58,7 @@ class Rejoining:
 
     @property
     def _is_enabled(self) -> bool:
-        return self.is_program and self._config.learner_serves_clients and bool(self._config.join)
+        return self.is_program and self._guard.has_replica_flags
 
     def methods(self) -> list[Method]:
         return [Method("/etcdpy.Replica/BecomeReplica", RpcType.UNARY, self._handle, OnLearner.ALWAYS)]

@@ -67,7 +67,7 @@ class Guard:
         self._cause = self._fence.read()  # None unless this member is fenced
         self._has_asked_peers = False
         config = self._member.config
-        self._has_replica_flags = bool(config.join and config.learner_serves_clients)
+        self.has_replica_flags = bool(config.join and config.learner_serves_clients)
         self._learned_urls: set[str] = set()  # see `add_peer_urls`
         self._rivals: dict[str, MemberReport] = {}  # the latest answers of other clusters, by URL
         self._archived: list[ArchivedCluster] | None = None  # None until the archive has answered
@@ -101,7 +101,7 @@ class Guard:
 
         That cluster has replaced this member's, has a leader, and has all writes that the log has now.
         """
-        if not (self._has_replica_flags and self._rivals):
+        if not (self.has_replica_flags and self._rivals):
             return None
         return rule.choose_successor(self._full_report(), self._exemptions, self._rivals.values())
 
@@ -168,7 +168,7 @@ class Guard:
                 self._tasks += [first, asyncio.create_task(_repeat(look, first))]
             # A cluster without a history id is still bootstrapping, so no recovery can have replaced it.
             if member.history_id.value:
-                if self._has_replica_flags:
+                if self.has_replica_flags:
                     await asyncio.wait(first_looks.values(), timeout=WITNESS_TIMEOUT_S)
                 await self._ask_peers()
         finally:
@@ -176,7 +176,7 @@ class Guard:
             self._enforce()
         pauses = 0
         while not member.is_stopped and (
-            self._has_replica_flags or self._cause is not None or not member.node.has_had_leader
+            self.has_replica_flags or self._cause is not None or not member.node.has_had_leader
         ):
             if self._cause is not None:
                 self._end_fence(self._cause)
@@ -192,7 +192,7 @@ class Guard:
     def _seeks_successor(self) -> bool:
         """Whether this member has a replica's flags, and could be fenced by a successor, or follow one."""
         is_new = not self._member.node.has_had_leader
-        return self._has_replica_flags and (is_new or rule.is_stranded(self._report()))
+        return self.has_replica_flags and (is_new or rule.is_stranded(self._report()))
 
     def _advise(self) -> bool:
         """Log what the operator has to do about this member. Return whether there is anything."""
@@ -200,7 +200,7 @@ class Guard:
             self._member.log.error("fenced after a recovery", error=self._fence.explain(self._cause))
         own = self._full_report()
         serving = [new for new in self._rivals.values() if new.has_leader and rule.replaces(new.record, own)]
-        if not (self._has_replica_flags and own.tail and serving) or self.successor_to_follow():
+        if not (self.has_replica_flags and own.tail and serving) or self.successor_to_follow():
             return self._cause is not None
         obstacle = rule.find_obstacle(own, self._exemptions, serving[0]) or "another recovered one serves too"
         advice = cannot_follow(self._layout.data_dir, self._layout.wal_dir, serving[0].cluster_id, obstacle)
@@ -303,7 +303,7 @@ class Guard:
         for successor in successors:
             cluster_id = successor.history.cluster_id
             is_spared = rule.is_spared(self._exemptions, cluster_id, has_had_leader=node.has_had_leader)
-            if self._has_replica_flags and not is_spared:
+            if self.has_replica_flags and not is_spared:
                 evidence = f"timeline {successor.timeline} of the archive belongs to cluster {cluster_id:x}"
                 self._mark(cluster_id, evidence, None)
             elif node.has_recent_leader and not self._exemptions.cover([cluster_id]):
