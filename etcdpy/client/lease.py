@@ -283,7 +283,7 @@ class LeaseCalls(Calls):
 
 
 def _reporting_loss[T: BaseLease](lease: T) -> T:
-    """Make a loss a problem, until the program has handled it or has let go of the object."""
+    """List the lease in `problems` if it is lost, until the program notices that or drops the object."""
     handle = lease._handle
     reporter = lease._reporter
 

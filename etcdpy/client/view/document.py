@@ -44,7 +44,7 @@ def read_document(stored: bytes) -> Any:
 
 
 def write_document(document: object, *, prefers_yaml: bool = False) -> bytes:
-    """Return text as it is, and plain data as a document that reads back equal. Raises TypeError."""
+    """Return the bytes to store. Text stays unchanged, and data becomes JSON or YAML. Raises TypeError."""
     if isinstance(document, str | bytes):
         return document.encode() if isinstance(document, str) else document
     # JSON has only text as names, and no infinity. PyYAML does not quote text such as `1e3`.

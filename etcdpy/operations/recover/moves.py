@@ -80,7 +80,7 @@ class StoppedMember:
     def go_back(
         self, target: str, announce: Callable[[str, OldData | None], None], *, checks_peers: bool
     ) -> Moved:
-        """Put back the copy that has a name or a cluster id, and exempt it from all successors so far.
+        """Put back a copy, given by its name or cluster id. No recovery made so far will fence it.
 
         Args:
             announce: is called with the data that will be set aside. That happens before the move, so the
